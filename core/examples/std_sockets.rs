@@ -1,37 +1,48 @@
 //! A member of a cluster without the package `villein`: the bare protocol with sockets and threads
 //! of the standard library.
 //!
-//!     cargo run -p villein-core --example std_sockets -- NAME IP:PORT MEMBER
+//!     cargo run -p villein-core --example std_sockets -- NAME IP:PORT MEMBER [SNAPSHOT]
 //!
-//! Each line of standard input is a user event. The end of the input is a leave. [`Node`] lists
-//! what a driver must do; the numbers below refer to this list. A copy in your own package also
-//! needs the crate `getrandom`.
+//! Each line of standard input is a user event. The end of the input is a leave. With a snapshot file,
+//! a restarted process gets the events that it has missed.
+//!
+//! [`Node`] lists the six duties of a driver, and the numbers below refer to that list. One thread owns
+//! the node. Whatever can block has a thread of its own, which sends it messages. A copy in your own
+//! package also needs the crate `getrandom`.
 
 #![expect(
     clippy::disallowed_methods,
     reason = "a driver is where the clock is read"
 )]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::env::args;
 use std::error::Error;
-use std::io::{self, Read, Write};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
 use std::iter;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use villein_core::config::SnapshotConfig;
 use villein_core::{
-    Backlog, Command, Config, Event, Input, Node, Output, PersistError, Profile, Reply, RequestId,
-    ResolveError, ResolveId, Saved, Seed, ShutdownReason, Stimulus, StreamAction, StreamError,
+    Command, Config, Event, Input, Node, Output, Persist, PersistError, PersistId, Profile, Reply,
+    RequestId, ResolveError, Saved, Seed, ShutdownReason, Stimulus, StreamAction, StreamError,
     StreamEvent, StreamId, Time,
 };
 
-/// The inputs after which the due timers fire, even if more are waiting.
-const INPUTS_PER_TURN: usize = 64;
+/// The arrivals after which the due timers fire, even if more are waiting.
+const ARRIVALS_PER_TURN: usize = 64;
+/// A turn that is this late has followed a stall of the whole process.
+const STALL: Duration = Duration::from_millis(100);
 /// The time that the other threads get after a stall to pass on the next input from their sockets.
 const READER_WAIT: Duration = Duration::from_millis(5);
+const ENTROPY_INTERVAL: Duration = Duration::from_hours(1);
+/// If the time of day gains this much on the monotonic clock in one turn, the host has slept.
+const SUSPENSION: Duration = Duration::from_secs(1);
 /// This program has no need to match replies with their commands.
 const REQUEST: RequestId = RequestId(0);
 
@@ -41,40 +52,28 @@ enum Message {
     Accepted(StreamId, SocketAddr, TcpStream),
     Connected(StreamId, TcpStream),
     Bytes(StreamId, Vec<u8>),
-    Closed(StreamId),
-    Failed(StreamId, StreamError),
-    Resolved(ResolveId, Result<Box<[SocketAddr]>, ResolveError>),
+    /// An input that borrows nothing.
+    Input(Stimulus<'static>),
     Command(Command),
 }
 
-impl Message {
-    fn stimulus(&self) -> Stimulus<'_> {
-        let stream = |id, event| Stimulus::Stream { id, event };
-        match *self {
-            Self::Datagram(from, ref bytes) => Stimulus::Datagram { from, bytes },
-            Self::Accepted(id, from, _) => stream(id, StreamEvent::Accepted { from }),
-            Self::Connected(id, _) => stream(id, StreamEvent::Connected),
-            Self::Bytes(id, ref bytes) => stream(id, StreamEvent::Bytes(bytes)),
-            Self::Closed(id) => stream(id, StreamEvent::Closed),
-            Self::Failed(id, error) => stream(id, StreamEvent::Failed(error)),
-            Self::Resolved(id, ref result) => Stimulus::Resolved {
-                id,
-                result: result.clone(),
-            },
-            Self::Command(ref command) => Stimulus::Command {
-                id: REQUEST,
-                command: command.clone(),
-            },
-        }
-    }
+/// An open stream. Dropping it closes the stream after the queued frames.
+struct Link {
+    socket: TcpStream,
+    frames: Sender<Box<[u8]>>,
 }
 
 struct Driver {
     node: Node,
     begun: Instant,
+    /// The readings of both clocks in the last turn.
+    clocks: (Time, SystemTime),
+    entropy_at: Time,
     socket: UdpSocket,
     /// The streams of the node. `None` while they connect.
-    streams: BTreeMap<StreamId, Option<TcpStream>>,
+    streams: BTreeMap<StreamId, Option<Link>>,
+    records: Sender<(PersistId, Persist)>,
+    pending_writes: usize,
     messages: SyncSender<Message>,
     has_left: bool,
     /// Set once the node must not continue.
@@ -82,60 +81,59 @@ struct Driver {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let [name, bind, member] =
-        [1, 2, 3].map(|number| args().nth(number).expect("usage: NAME IP:PORT MEMBER"));
+    let [name, bind, member] = [1, 2, 3].map(|number| {
+        args()
+            .nth(number)
+            .expect("usage: NAME IP:PORT MEMBER [SNAPSHOT]")
+    });
+    let snapshot = args().nth(4).map(PathBuf::from);
     let bind: SocketAddr = bind.parse()?;
     let (socket, listener) = (UdpSocket::bind(bind)?, TcpListener::bind(bind)?);
-    let mut entropy = [0; 32];
-    getrandom::fill(&mut entropy)?;
-    let config = Config::new(name.as_str().into(), bind.into(), Profile::Lan);
-    let node = Node::new(
-        config,
-        Seed::from_entropy(entropy),
-        Time::ZERO,
-        Saved::default(),
-    )?;
+
+    let mut config = Config::new(name.as_str().into(), bind.into(), Profile::Lan);
+    let mut saved = Saved::default();
+    if let Some(path) = &snapshot {
+        config.serf.snapshot = Some(SnapshotConfig {
+            rejoin_after_leave: true,
+        });
+        // The node continues from what the last process has stored (6).
+        if path.try_exists()? {
+            saved.snapshot = Some(fs::read(path)?.into());
+        }
+    }
+    let node = Node::new(config, Seed::from_entropy(entropy()), Time::ZERO, saved)?;
 
     let (messages, received) = sync_channel(1_024);
-    let (from_socket, from_listener, from_input) =
-        (messages.clone(), messages.clone(), messages.clone());
+    let (records, to_store) = channel();
     let datagrams = socket.try_clone()?;
-    thread::spawn(move || receive(&datagrams, &from_socket));
-    thread::spawn(move || accept(&listener, &from_listener));
-    thread::spawn(move || {
-        for line in io::stdin().lines().map_while(Result::ok) {
-            let name = line.into_bytes().into();
-            let event = Command::UserEvent {
-                name,
-                payload: [].into(),
-                coalesce: false,
-            };
-            from_input
-                .send(Message::Command(event))
-                .expect("the loop runs");
-        }
-        from_input
-            .send(Message::Command(Command::Leave))
-            .expect("the loop runs");
-    });
+    spawn(&messages, move |messages| receive(&datagrams, messages));
+    spawn(&messages, move |messages| accept(&listener, messages));
+    spawn(&messages, read_commands);
+    if let Some(path) = snapshot {
+        spawn(&messages, move |messages| {
+            store_all(&path, to_store, messages)
+        });
+    }
 
-    let (streams, begun) = (BTreeMap::new(), Instant::now());
     let mut driver = Driver {
         node,
-        begun,
+        begun: Instant::now(),
+        clocks: (Time::ZERO, SystemTime::now()),
+        entropy_at: Time::ZERO + ENTROPY_INTERVAL,
         socket,
-        streams,
+        streams: BTreeMap::new(),
+        records,
+        pending_writes: 0,
         messages,
         has_left: false,
         shutdown: None,
     };
-    driver.feed(Stimulus::Tick); // 1
-    driver.feed(Stimulus::Entropy { bytes: entropy }); // 9
     driver.handle(Message::Command(Command::Join {
         targets: vec![member.as_str().into()],
         replay: false,
     }));
-    while !driver.has_left {
+    // The process ends after the reply to its leave, and after its last write (6).
+    while !driver.has_left || driver.pending_writes > 0 {
         if let Some(reason) = driver.shutdown {
             return Err(format!("the node must stop: {reason:?}").into());
         }
@@ -144,244 +142,313 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn receive(socket: &UdpSocket, messages: &SyncSender<Message>) {
-    let mut buffer = vec![0; 65_536];
-    while let Ok((len, from)) = socket.recv_from(&mut buffer) {
-        if messages
-            .send(Message::Datagram(from, buffer[..len].to_vec()))
-            .is_err()
-        {
-            return;
-        }
-    }
-}
-
-fn accept(listener: &TcpListener, messages: &SyncSender<Message>) {
-    for id in (1..).step_by(2).map(StreamId) {
-        let Ok((stream, from)) = listener.accept() else {
-            return;
-        };
-        let Ok(reader) = stream.try_clone() else {
-            continue;
-        };
-        let messages = messages.clone();
-        if messages.send(Message::Accepted(id, from, stream)).is_err() {
-            return;
-        }
-        thread::spawn(move || read(id, reader, &messages));
-    }
-}
-
-/// Reads a stream to its end.
-fn read(id: StreamId, mut stream: TcpStream, messages: &SyncSender<Message>) {
-    let mut buffer = vec![0; 16_384];
-    loop {
-        let message = match stream.read(&mut buffer) {
-            Ok(0) => Message::Closed(id),
-            Ok(len) => Message::Bytes(id, buffer[..len].to_vec()),
-            Err(error) => Message::Failed(id, reason(&error)),
-        };
-        let is_last = !matches!(message, Message::Bytes(..));
-        if messages.send(message).is_err() || is_last {
-            return;
-        }
-    }
-}
-
-fn reason(error: &io::Error) -> StreamError {
-    match error.kind() {
-        io::ErrorKind::ConnectionRefused => StreamError::Refused,
-        io::ErrorKind::ConnectionReset => StreamError::Reset,
-        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => StreamError::TimedOut,
-        _ => StreamError::Other(error.raw_os_error().unwrap_or_default()),
-    }
-}
-
 impl Driver {
     fn now(&self) -> Time {
         Time::ZERO + self.begun.elapsed()
     }
 
-    /// Waits for messages until the next deadline.
+    /// Waits for messages until the next deadline. Passes in the arrivals, a tick, and the commands (1).
     fn turn(&mut self, received: &Receiver<Message>) {
         let deadline = self
             .node
             .next_deadline()
-            .map_or(Time::MAX, |deadline| deadline.at);
-        let first = received.recv_timeout(deadline.since(self.now()));
-        // Messages that arrived before the deadline are handled before it, even if this thread was
-        // late (4).
-        let waiting = first.into_iter().chain(received.try_iter());
-        for message in waiting.take(INPUTS_PER_TURN) {
-            if self.node.was_stalled(self.now()) {
-                return self.catch_up(Some(message), received);
+            .unwrap_or(Time::MAX)
+            .min(self.entropy_at);
+        let first = received.recv_timeout(deadline.since(self.now())).ok();
+        self.refresh_entropy();
+        let is_late = self.now().since(deadline) > STALL;
+        let wait = if is_late { READER_WAIT } else { Duration::ZERO };
+        let further = iter::from_fn(|| received.recv_timeout(wait).ok());
+        let mut commands = Vec::new();
+        for message in first.into_iter().chain(further).take(ARRIVALS_PER_TURN) {
+            match message {
+                Message::Command(_) => commands.push(message),
+                _ => self.handle(message),
             }
-            self.handle(message);
         }
-        if self.node.was_stalled(self.now()) {
-            self.catch_up(None, received);
-        } else {
-            self.feed_at(self.now(), Stimulus::Tick);
-        }
+        self.feed(Stimulus::Tick);
+        commands.into_iter().for_each(|it| self.handle(it));
     }
 
-    /// Handles what has waited during a stall, partly before and partly after the due timers (4).
-    fn catch_up(&mut self, first: Option<Message>, received: &Receiver<Message>) {
-        let further = iter::from_fn(|| received.recv_timeout(READER_WAIT).ok());
-        let mut backlog = Backlog::default();
-        let mut later = Vec::new();
-        for message in first.into_iter().chain(further).take(INPUTS_PER_TURN) {
-            let Some(postponed) = backlog.postpone(&self.node, &message.stimulus()) else {
-                self.handle(message);
-                continue;
-            };
-            later.push(message);
-            if let Some(answers) = postponed.answers
-                && self.shutdown.is_none()
-            {
-                let at = self.node.before_timers(self.now());
-                let outputs = self.node.request(at, REQUEST, answers);
-                self.perform_all(outputs);
-            }
+    /// Passes in fresh entropy every hour, and after the host has slept (5).
+    fn refresh_entropy(&mut self) {
+        let (now, time_of_day) = (self.now(), SystemTime::now());
+        let passed = time_of_day
+            .duration_since(self.clocks.1)
+            .unwrap_or_default();
+        let length = passed.saturating_sub(now.since(self.clocks.0));
+        self.clocks = (now, time_of_day);
+        if length > SUSPENSION {
+            self.feed(Stimulus::Suspended {
+                length,
+                entropy: entropy(),
+            });
         }
-        self.feed_at(self.now(), Stimulus::Tick);
-        for message in later {
-            self.handle(message);
+        if now >= self.entropy_at {
+            self.entropy_at = now + ENTROPY_INTERVAL;
+            self.feed(Stimulus::Entropy { bytes: entropy() });
         }
     }
 
     fn handle(&mut self, message: Message) {
         match message {
-            Message::Accepted(id, from, stream) => {
-                self.streams.insert(id, Some(stream));
-                self.feed(Stimulus::Stream {
-                    id,
-                    event: StreamEvent::Accepted { from },
-                });
+            Message::Datagram(from, bytes) => self.feed(Stimulus::Datagram {
+                from,
+                bytes: &bytes,
+            }),
+            Message::Accepted(id, from, socket) => {
+                self.open(id, socket, StreamEvent::Accepted { from })
             }
-            // A stream that the node has aborted meanwhile is dropped here (5).
-            Message::Connected(id, stream) => {
-                if let Some(connecting) = self.streams.get_mut(&id) {
-                    *connecting = Some(stream);
-                    self.feed(Stimulus::Stream {
-                        id,
-                        event: StreamEvent::Connected,
-                    });
+            Message::Connected(id, socket) => {
+                // Dropping the socket closes a stream that the node has aborted meanwhile (4).
+                if self.streams.contains_key(&id) {
+                    self.open(id, socket, StreamEvent::Connected);
                 }
             }
-            Message::Failed(id, _) => {
-                self.streams.remove(&id);
-                self.feed(message.stimulus());
+            Message::Bytes(id, bytes) => self.feed(on_stream(id, StreamEvent::Bytes(&bytes))),
+            Message::Input(stimulus) => {
+                match stimulus {
+                    Stimulus::Stream {
+                        id,
+                        event: StreamEvent::Failed(_),
+                    } => self.abort(id),
+                    Stimulus::Persisted { .. } => self.pending_writes -= 1,
+                    _ => {}
+                }
+                self.feed(stimulus);
             }
-            _ => self.feed(message.stimulus()),
+            Message::Command(command) => self.feed(Stimulus::Command {
+                id: REQUEST,
+                command,
+            }),
         }
     }
 
-    /// Passes an input to the node, before a deadline that has passed meanwhile.
+    /// Passes an input to the node, and performs its outputs in their order (2).
     fn feed(&mut self, stimulus: Stimulus<'_>) {
-        self.feed_at(self.node.before_timers(self.now()), stimulus);
-    }
-
-    fn feed_at(&mut self, at: Time, stimulus: Stimulus<'_>) {
-        if self.shutdown.is_none() {
-            let outputs = self.node.handle(Input { at, stimulus });
-            self.perform_all(outputs);
+        let mut inputs = VecDeque::from([stimulus]);
+        while self.shutdown.is_none()
+            && let Some(stimulus) = inputs.pop_front()
+        {
+            let at = self.now();
+            for output in self.node.handle(Input { at, stimulus }) {
+                inputs.extend(self.perform(output));
+            }
         }
     }
 
-    fn perform_all(&mut self, outputs: Vec<Output>) {
-        // Performing an output can feed the node again, which clears its notes.
-        for note in self.node.notes() {
-            eprintln!("[{}] {note}", note.level());
-        }
-        for output in outputs {
-            self.perform(output);
-        }
-    }
-
-    fn perform(&mut self, output: Output) {
+    /// Returns an input if the output has failed at once (3).
+    fn perform(&mut self, output: Output) -> Option<Stimulus<'static>> {
         match output {
+            // A blocking socket is never full, so this driver needs no `Stalled`.
             Output::Datagram {
                 activity,
                 to,
                 bytes,
             } => {
                 if self.socket.send_to(&bytes, to).is_err() {
-                    self.feed(Stimulus::SendFailed { to, activity });
+                    return Some(Stimulus::SendFailed { to, activity });
                 }
             }
             Output::Stream { id, action, .. } => self.act(id, action),
-            Output::Resolve { id, host } => {
-                let messages = self.messages.clone();
-                thread::spawn(move || {
-                    let found = (host.name.as_str(), host.port)
-                        .to_socket_addrs()
-                        .map(Iterator::collect);
-                    messages.send(Message::Resolved(
-                        id,
-                        found.map_err(|error| ResolveError(error.to_string())),
-                    ))
-                });
-            }
-            Output::Persist { id, .. } => {
-                let result = Err(PersistError("this program stores nothing".into()));
-                self.feed(Stimulus::Persisted { id, result }); // 8
+            Output::Resolve { id, host } => spawn(&self.messages, move |messages| {
+                let found = (host.name.as_str(), host.port).to_socket_addrs();
+                let result = found
+                    .map(Iterator::collect)
+                    .map_err(|error| ResolveError(error.to_string()));
+                _ = messages.send(Message::Input(Stimulus::Resolved { id, result }));
+            }),
+            Output::Persist { id, record } => {
+                self.pending_writes += 1;
+                self.records
+                    .send((id, *record))
+                    .expect("a node with a snapshot has a thread for it");
             }
             Output::Event(event) => self.on_event(&event),
-            Output::Reply { reply, .. } => self.has_left |= matches!(*reply, Reply::Left),
+            Output::Reply { reply, .. } => self.has_left |= *reply == Reply::Left,
             Output::Log(record) => eprintln!("[{}] {record}", record.level()),
+            // This program has no handlers and no metrics, and may skip the test of `serf why`.
+            Output::Run { .. }
+            | Output::Attempt { .. }
+            | Output::Measurement(_)
+            | Output::DatagramFromNewPort { .. } => {}
         }
+        None
     }
 
     fn act(&mut self, id: StreamId, action: StreamAction) {
         match action {
             StreamAction::Connect(to) => {
                 self.streams.insert(id, None);
-                let messages = self.messages.clone();
-                thread::spawn(move || {
-                    let connected = TcpStream::connect_timeout(&to, Duration::from_secs(10));
-                    match connected.and_then(|stream| Ok((stream.try_clone()?, stream))) {
-                        Ok((reader, stream)) => {
-                            if messages.send(Message::Connected(id, stream)).is_ok() {
-                                read(id, reader, &messages);
-                            }
-                        }
-                        Err(error) => drop(messages.send(Message::Failed(id, reason(&error)))),
-                    }
+                let timeout = self.node.config().swim.stream_timeout;
+                spawn(&self.messages, move |messages| {
+                    _ = messages.send(match TcpStream::connect_timeout(&to, timeout) {
+                        Ok(socket) => Message::Connected(id, socket),
+                        Err(error) => failure(id, &error),
+                    });
                 });
             }
-            StreamAction::Write(bytes) => {
-                // This blocks if the peer does not read. The package `villein` does better.
-                let written = self
-                    .streams
-                    .get_mut(&id)
-                    .and_then(Option::as_mut)
-                    .map(|stream| stream.write_all(&bytes));
-                if let Some(Err(error)) = written {
-                    self.feed(Stimulus::Stream {
-                        id,
-                        event: StreamEvent::Failed(reason(&error)),
-                    });
+            StreamAction::Write(frame) => {
+                if let Some(Some(link)) = self.streams.get(&id) {
+                    // If the writer has ended, its failure is on the way.
+                    _ = link.frames.send(frame);
                 }
             }
-            StreamAction::Finish | StreamAction::Abort => {
-                let stream = self.streams.remove(&id).flatten();
-                // This fails if the peer has closed the connection already.
-                stream
-                    .into_iter()
-                    .for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
-            }
+            StreamAction::Finish => drop(self.streams.remove(&id)),
+            StreamAction::Abort => self.abort(id),
+        }
+    }
+
+    /// Gives a stream a reader and a writer, so that a slow peer blocks only those (4).
+    fn open(&mut self, id: StreamId, socket: TcpStream, event: StreamEvent<'_>) {
+        let timeout = self.node.config().swim.stream_timeout;
+        let halves = socket
+            .set_write_timeout(Some(timeout))
+            .and_then(|()| Ok((socket.try_clone()?, socket.try_clone()?)));
+        let (reader, writer) = match halves {
+            Ok(halves) => halves,
+            Err(error) => return self.handle(failure(id, &error)),
+        };
+        let (frames, to_write) = channel();
+        spawn(&self.messages, move |messages| read(id, reader, messages));
+        spawn(&self.messages, move |messages| {
+            write(id, writer, &to_write, messages)
+        });
+        self.streams.insert(id, Some(Link { socket, frames }));
+        self.feed(on_stream(id, event));
+    }
+
+    fn abort(&mut self, id: StreamId) {
+        if let Some(Some(link)) = self.streams.remove(&id) {
+            // This fails if the peer has closed the connection already.
+            _ = link.socket.shutdown(Shutdown::Both);
         }
     }
 
     fn on_event(&mut self, event: &Event) {
         match event {
-            Event::Members { kind, members } => members
-                .iter()
-                .for_each(|member| println!("{kind}: {}", member.name)),
+            Event::Members { kind, members } => {
+                for member in members {
+                    println!("{kind}: {}", member.name);
+                }
+            }
             Event::User(event) => println!("event: {}", String::from_utf8_lossy(&event.name)),
             Event::Query(query) => println!("query: {}", String::from_utf8_lossy(&query.name)),
             Event::Shutdown(reason) => self.shutdown = Some(*reason),
+            // The log has a line for each of these.
+            Event::Missed(_)
+            | Event::Contact(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => {}
         }
     }
+}
+
+fn entropy() -> [u8; 32] {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).expect("the system has entropy");
+    bytes
+}
+
+/// Starts a thread that sends messages to the loop. Sending fails only when the process is ending.
+fn spawn(messages: &SyncSender<Message>, work: impl FnOnce(&SyncSender<Message>) + Send + 'static) {
+    let messages = messages.clone();
+    thread::spawn(move || work(&messages));
+}
+
+fn read_commands(messages: &SyncSender<Message>) {
+    for line in io::stdin().lines().map_while(Result::ok) {
+        _ = messages.send(Message::Command(Command::UserEvent {
+            name: line.into_bytes().into(),
+            payload: [].into(),
+            coalesce: false,
+        }));
+    }
+    _ = messages.send(Message::Command(Command::Leave));
+}
+
+fn receive(socket: &UdpSocket, messages: &SyncSender<Message>) {
+    let mut buffer = vec![0; 65_536];
+    loop {
+        // An error is about one datagram, such as an earlier one that a peer has refused.
+        if let Ok((len, from)) = socket.recv_from(&mut buffer) {
+            _ = messages.send(Message::Datagram(from, buffer[..len].to_vec()));
+        }
+    }
+}
+
+/// Accepts streams, and gives them odd ids (4).
+fn accept(listener: &TcpListener, messages: &SyncSender<Message>) {
+    for id in (1..).step_by(2).map(StreamId) {
+        match listener.accept() {
+            Ok((socket, from)) => _ = messages.send(Message::Accepted(id, from, socket)),
+            // The process may be out of file descriptors until some streams end.
+            Err(_) => thread::sleep(STALL),
+        }
+    }
+}
+
+/// Reads a stream to its end.
+fn read(id: StreamId, mut socket: TcpStream, messages: &SyncSender<Message>) {
+    let mut buffer = vec![0; 16_384];
+    let last = loop {
+        match socket.read(&mut buffer) {
+            Ok(0) => break Message::Input(on_stream(id, StreamEvent::Closed)),
+            Ok(len) => _ = messages.send(Message::Bytes(id, buffer[..len].to_vec())),
+            Err(error) => break failure(id, &error),
+        }
+    };
+    _ = messages.send(last);
+}
+
+/// Writes the frames of a stream, and closes it when they end or the peer takes nothing for a while.
+fn write(
+    id: StreamId,
+    mut socket: TcpStream,
+    frames: &Receiver<Box<[u8]>>,
+    messages: &SyncSender<Message>,
+) {
+    if let Err(error) = frames.iter().try_for_each(|frame| socket.write_all(&frame)) {
+        _ = messages.send(failure(id, &error));
+    }
+    _ = socket.shutdown(Shutdown::Both);
+}
+
+const fn on_stream(id: StreamId, event: StreamEvent<'_>) -> Stimulus<'_> {
+    Stimulus::Stream { id, event }
+}
+
+fn failure(id: StreamId, error: &io::Error) -> Message {
+    let reason = match error.kind() {
+        ErrorKind::ConnectionRefused => StreamError::Refused,
+        ErrorKind::ConnectionReset => StreamError::Reset,
+        ErrorKind::TimedOut | ErrorKind::WouldBlock => StreamError::TimedOut,
+        _ => StreamError::Other(error.raw_os_error().unwrap_or_default()),
+    };
+    Message::Input(on_stream(id, StreamEvent::Failed(reason)))
+}
+
+/// Stores the records in their order, and answers each (3).
+fn store_all(path: &Path, records: Receiver<(PersistId, Persist)>, messages: &SyncSender<Message>) {
+    for (id, record) in records {
+        let result = store(path, &record).map_err(|error| PersistError(error.to_string()));
+        _ = messages.send(Message::Input(Stimulus::Persisted { id, result }));
+    }
+}
+
+fn store(path: &Path, record: &Persist) -> io::Result<()> {
+    let Persist::Snapshot { lines, replace } = record else {
+        return Err(io::Error::other("this program stores only a snapshot"));
+    };
+    if !replace {
+        let mut file = File::options().create(true).append(true).open(path)?;
+        file.write_all(lines)?;
+        return file.sync_data();
+    }
+    // A crash must leave the old file or the new one.
+    let new = path.with_added_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(lines)?;
+    file.sync_data()?;
+    fs::rename(new, path)
 }

@@ -12,6 +12,7 @@ pub use crate::formats::{go_regex, msgpack, snapshot};
 pub use crate::serf::{
     ProcessAnswer, Restart, carried_message, may_exceed_packet, may_fill_lone_packet,
 };
+pub use crate::state::timer::Timer;
 pub use crate::wire::keyring;
 
 pub mod node {

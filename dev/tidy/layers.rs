@@ -46,7 +46,7 @@ fn imports_inside_the_failure_detector_only_point_down() {
 
 #[test]
 fn imports_inside_the_serf_layer_only_point_down() {
-    check_inside_the_core("serf", &["Serf", "reply"]);
+    check_inside_the_core("serf", &["Serf"]);
     check_inside_the_core("serf/membership", &[]);
     check_inside_the_core("serf/transport", &[]);
 }

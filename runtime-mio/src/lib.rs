@@ -213,7 +213,8 @@ pub use agent::{
     LogLevel, Member, Missed, Pending, Profile, Query, Question, Run, RunResult, Stats, Status,
     UserEvent, WeakAgent, new_key,
 };
-pub use villein_core::{Amount, Contact, RunStatus};
+pub use villein_core::Contact;
+pub use villein_core::run::{Amount, RunStatus};
 
 /// The layers below [`Agent`], on which `villein-daemon` builds. They change without notice.
 ///

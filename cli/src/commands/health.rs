@@ -17,8 +17,10 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use serde_json::{Value, json};
 use villein::internal::os::console::escape_line;
+use villein_core::config::SwimConfig;
+use villein_core::diagnosis::Cause;
 use villein_core::internal::{faults, go};
-use villein_core::{Cause, Contact, Profile, SwimConfig};
+use villein_core::{Contact, Profile};
 use villein_daemon::EVENTS_WAITING_MAX;
 use villein_daemon::rpc_protocol::{Member, Request, Stats};
 

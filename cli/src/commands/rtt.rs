@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::internal::os::console::escape_line;
-use villein_core::Coordinate;
+use villein_core::diagnosis::Coordinate;
 use villein_core::internal::coordinate::AXES;
 use villein_core::internal::go::quoted::GoQuoted;
 

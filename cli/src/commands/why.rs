@@ -10,9 +10,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
+use villein_core::Contact;
+use villein_core::diagnosis::Cause;
 use villein_core::internal::faults;
 use villein_core::internal::phrases::{Guess, LinkCell};
-use villein_core::{Cause, Contact};
 use villein_daemon::config::nearest;
 use villein_daemon::rpc_protocol::{WhyFinding, WhyReport};
 

@@ -10,7 +10,8 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
-use crate::api::io::{RequestId, StreamError};
+use crate::api::io::StreamError;
+use crate::api::run::{Run, RunUpdate};
 use crate::api::why::Diagnosis;
 use crate::base::go::quoted::GoQuoted;
 use crate::base::types::{JoinTarget, Name, Tags};
@@ -67,9 +68,6 @@ pub enum Command {
     ReplaceTags(Tags),
     /// Changes or lists the encryption keys of all members.
     Key(KeyRequest),
-    /// Ends a running query early, because nobody waits for its responses any more. The query's
-    /// [`Reply::QueryDone`] is sent first. An unknown or finished query is not an error.
-    EndQuery(RequestId),
     /// Announces that the process is about to end without a leave. It has the full suspicion
     /// timeout to return before it is reported as failed, even if its host refuses connections.
     /// Pass no further input after the reply.
@@ -77,6 +75,16 @@ pub enum Command {
     /// Lets the members test their links, and finds the causes of faults: all, or those of the
     /// member with this name or IP address. It takes 5 to 12 seconds.
     Why(Option<Name>),
+    /// Joins agents that the program has discovered by itself, and replies like [`Self::Join`]. It skips no
+    /// user events once the node is in contact with its cluster.
+    JoinDiscovered(Vec<JoinTarget>),
+    /// Starts a run. Each step of its progress is a [`Reply::Run`].
+    Run(Box<Run>),
+    /// Pings up to 32 members directly, over UDP and then over TCP. Further names are ignored.
+    Ping(Vec<Name>),
+    /// Asks up to 2,000 members for their release, for [`Node::details`](crate::Node::details). The reply
+    /// comes when they have answered or failed to, after 5 seconds at the latest.
+    FindReleases(Vec<Name>),
 }
 
 /// The parameters of a query.
@@ -112,9 +120,10 @@ pub enum KeyRequest {
     Status,
 }
 
-/// The reply to a command. Each command has exactly one, except a query: its
-/// [`Reply::QueryStarted`] is followed by [`Reply::QueryAck`]s, [`Reply::QueryResponse`]s and one
-/// [`Reply::QueryDone`].
+/// A reply to a command. Each command gets one for which [`Reply::is_last`] holds.
+///
+/// Other replies can precede it. A query has a [`Reply::QueryStarted`], and then its acks and responses.
+/// A run has its progress, and a user event may have a [`Reply::EventHeld`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// The join has finished.
@@ -157,12 +166,48 @@ pub enum Reply {
     Keys(Box<KeyOutcome>),
     /// The command has failed.
     Failed(CommandError),
-    /// The query has been ended, or was not running.
-    QueryEnded,
     /// The stop has been announced.
     Stopping,
     /// The diagnosis has ended.
     Why(Box<Diagnosis>),
+    /// The user event waits for the join, until at most 5 seconds after the node's start. Before that join,
+    /// it would get a Lamport time that members skip as outdated. The node will send it even if it has to
+    /// leave or stop first, so a driver may confirm it to a client that cannot wait. The last reply follows
+    /// as usual.
+    EventHeld,
+    /// The progress of a run.
+    Run(RunUpdate),
+    /// These members have answered the ping.
+    Pinged(Vec<Name>),
+    /// The members have been asked for their release.
+    ReleasesFound,
+}
+
+impl Reply {
+    /// Returns `false` if further replies to the same command follow.
+    pub const fn is_last(&self) -> bool {
+        match self {
+            Self::QueryStarted
+            | Self::QueryAck { .. }
+            | Self::QueryResponse { .. }
+            | Self::EventHeld => false,
+            Self::Run(update) => update.is_last(),
+            Self::Joined { .. }
+            | Self::Left
+            | Self::Rejoined
+            | Self::ForceLeft
+            | Self::EventSent
+            | Self::QueryDone
+            | Self::Responded
+            | Self::TagsSet
+            | Self::Keys(_)
+            | Self::Failed(_)
+            | Self::Stopping
+            | Self::Why(_)
+            | Self::Pinged(_)
+            | Self::ReleasesFound => true,
+        }
+    }
 }
 
 impl fmt::Debug for Reply {
@@ -191,7 +236,10 @@ impl fmt::Debug for Reply {
             Self::QueryDone => f.write_str("QueryDone"),
             Self::Responded => f.write_str("Responded"),
             Self::TagsSet => f.write_str("TagsSet"),
-            Self::QueryEnded => f.write_str("QueryEnded"),
+            Self::Run(it) => f.debug_tuple("Run").field(it).finish(),
+            Self::Pinged(it) => f.debug_tuple("Pinged").field(it).finish(),
+            Self::EventHeld => f.write_str("EventHeld"),
+            Self::ReleasesFound => f.write_str("ReleasesFound"),
             Self::Stopping => f.write_str("Stopping"),
         }
     }

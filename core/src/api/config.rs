@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 pub use crate::api::settings::{Lifeguard, SerfConfig, SwimConfig};
 use crate::api::settings::{Range, Tunable, Value};
@@ -97,9 +97,11 @@ impl fmt::Display for Wire {
 pub struct Config {
     /// The node's name. It must be unique in the cluster.
     pub name: Name,
-    /// The address that peers use to contact this node. Its port must not be 0.
+    /// The address that peers use to contact this node. Its port must not be 0. Behind NAT, or on a
+    /// socket that listens on all addresses, it is not the address to which the driver has bound.
     pub advertise: GossipAddr,
     /// Whether datagrams are sent from the advertised address. If so, pings need no reply address.
+    /// The default is `true`. Clear it if the socket is bound to another address, or to all.
     pub sends_from_advertise: bool,
     /// The initial tags. At most 512 bytes when encoded.
     pub tags: Tags,
@@ -125,6 +127,67 @@ pub struct Config {
     pub trace: bool,
     /// Whether the highest incarnation in use is emitted as a record to store (U-04).
     pub persist: bool,
+    // A `Config` that an earlier release has serialized ends here.
+    /// Which user events and runs the node delivers, and how.
+    #[serde(default, deserialize_with = "appended")]
+    pub delivery: DeliveryConfig,
+    /// The port on which the driver listens, if it differs from the advertised one. A join target
+    /// without a port is tried there if the attempt at the advertised port fails.
+    #[serde(default, deserialize_with = "appended")]
+    pub bind_port: Option<u16>,
+    /// Whether [measurements](crate::Output::Measurement) are emitted.
+    #[serde(default, deserialize_with = "appended")]
+    pub measure: bool,
+    /// Set by an agent that is not part of another program, and so can keep its keys only in a keyring
+    /// file. Without that file, `serf keys -rotate` then refuses to rotate, instead of only naming the node.
+    #[serde(default, deserialize_with = "appended")]
+    pub is_standalone: bool,
+}
+
+/// Reads a field that is missing at the end of older values. A binary format has no other sign of that
+/// than an error.
+fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    if from.is_human_readable() {
+        return T::deserialize(from);
+    }
+    Ok(T::deserialize(from).unwrap_or_default())
+}
+
+/// Which user events and runs a node delivers, and what its driver does about them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryConfig {
+    /// Whether user events from before the first contact with the cluster are delivered, even if
+    /// that contact is no join. The default is `false`.
+    pub replay: bool,
+    /// Whether this node sends its own events and queries directly to each member, in addition to
+    /// gossiping them. The default is `true`.
+    pub direct_send: bool,
+    /// Whether this node takes part in runs. The default is `true`.
+    pub accept_runs: bool,
+    /// Whether the driver starts handlers for runs, and so acts on [`Output::Run`](crate::Output::Run).
+    /// The default is `false`: a run then arrives as an [`Event::Query`](crate::Event::Query), and the
+    /// response is its result.
+    pub run_handlers: bool,
+    /// Whether the driver queues user events, and passes in
+    /// [`Report::EventsHandled`](crate::Report::EventsHandled) when their handlers start. Before it starts
+    /// one, it asks [`Node::needs_attempt`](crate::Node::needs_attempt), and its last input is
+    /// [`Report::Exiting`](crate::Report::Exiting). The default is `false`: the snapshot then records an
+    /// event at its delivery.
+    pub reports_handled: bool,
+}
+
+impl Default for DeliveryConfig {
+    fn default() -> Self {
+        Self {
+            replay: false,
+            direct_send: true,
+            accept_runs: true,
+            run_handlers: false,
+            reports_handled: false,
+        }
+    }
 }
 
 /// When a relay sends its nack.
@@ -199,6 +262,10 @@ impl Config {
             simulation: false,
             trace: false,
             persist: false,
+            delivery: DeliveryConfig::default(),
+            bind_port: None,
+            measure: false,
+            is_standalone: false,
         }
     }
 

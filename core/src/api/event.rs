@@ -8,6 +8,8 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::contact::Contact;
+use crate::api::missed::Missed;
 use crate::base::go::quoted::GoQuoted;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, Meta, Name, QueryId, Tags, Versions};
@@ -30,6 +32,15 @@ pub enum Event {
     Query(QueryEvent),
     /// The node must not continue. The driver must stop it.
     Shutdown(ShutdownReason),
+    /// User events were lost. There is at most one such event per second and kind of loss.
+    Missed(Missed),
+    /// [`Node::contact`](crate::Node::contact) has changed to this state.
+    Contact(Contact),
+    /// Other members had declared this node failed, and may have acted on that.
+    DeclaredFailed,
+    /// A member that had failed before this node joined has left or was pruned, and is no longer listed.
+    /// It has no reap event, because it had no join event.
+    InheritedReaped(MemberInfo),
 }
 
 /// The identity of a query.

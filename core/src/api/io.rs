@@ -6,13 +6,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::api::activity::Activity;
 use crate::api::command::{Command, Reply};
-pub use crate::api::deadline::{Activity, Deadline, TimerKind};
 use crate::api::event::Event;
 use crate::api::log::Log;
+use crate::api::measurement::Measurement;
+use crate::api::report::Report;
+use crate::api::run::{RunOffer, RunStep};
+use crate::base::lamport::EventId;
 use crate::base::time::Time;
 use crate::base::types::{Addr, socket_addr};
 use crate::wire::WireError;
@@ -40,6 +45,7 @@ pub enum Stimulus<'a> {
         bytes: &'a [u8],
     },
     /// An undecodable datagram was received. Recordings contain this instead of its bytes.
+    #[doc(hidden)]
     Unusable {
         /// The source address.
         #[serde(with = "socket_addr")]
@@ -100,6 +106,16 @@ pub enum Stimulus<'a> {
         /// The command.
         command: Command,
     },
+    /// The host has just been suspended, and the times of the inputs do not count that. The user events
+    /// that this node holds would otherwise look younger than they are.
+    Suspended {
+        /// For how long the host has slept.
+        length: Duration,
+        /// Fresh bytes from the operating system, because the host may be one of several copies.
+        entropy: [u8; 32],
+    },
+    /// Something that the driver may tell the node.
+    Report(Report),
 }
 
 /// An action that the driver must perform, or information for the node's users.
@@ -150,6 +166,31 @@ pub enum Output {
     },
     /// A log record.
     Log(Box<Log>),
+    /// The next step of a run on this node. It occurs only with
+    /// [`run_handlers`](crate::config::DeliveryConfig::run_handlers).
+    Run {
+        /// What the driver has to do.
+        step: RunStep,
+        /// The run.
+        offer: Box<RunOffer>,
+    },
+    /// The answer to [`Report::EventReady`].
+    Attempt {
+        /// The missed user event.
+        event: EventId,
+        /// Whether its handlers may start. If not, an [`Event::Missed`] gives the reason.
+        may_start: bool,
+    },
+    /// Something for the program's metrics. It occurs only with [`Config::measure`](crate::Config::measure).
+    Measurement(Measurement),
+    /// A test of `serf why` for a stateful firewall, which a driver may ignore. Otherwise it sends the
+    /// datagram from a new UDP socket, which it need not read, and answers with [`Report::SentFromNewPort`].
+    DatagramFromNewPort {
+        /// The destination.
+        to: SocketAddr,
+        /// The complete datagram.
+        bytes: Box<[u8]>,
+    },
 }
 
 const _: () = assert!(
@@ -194,6 +235,9 @@ pub enum StreamEvent<'a> {
     Closed,
     /// The stream has failed. No more events follow.
     Failed(StreamError),
+    /// The stream has taken this many further bytes of a write that had to wait. This event is optional.
+    /// Without it, a push/pull has one stream timeout for sending its state, even over a narrow link.
+    Sent(usize),
 }
 
 /// The reason why a stream failed. `Display` writes the second half of Go's text.

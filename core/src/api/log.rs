@@ -10,8 +10,17 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{JoinError, JoinErrors};
+use crate::api::config::{Profile, SwimConfig};
+use crate::api::contact::Contact;
 use crate::api::event::{MemberEventKind, QueryKey};
+use crate::api::forget_after::Invalid;
+use crate::api::io::{PersistId, ResolveId, StreamId};
+use crate::api::missed::Missed;
+pub use crate::api::run::RunTitle;
+use crate::api::run::{RunId, RunResult};
+use crate::base::faults;
 use crate::base::go::duration::GoDuration;
+use crate::base::lamport::LamportTime;
 pub use crate::base::level::Level;
 use crate::base::types::{GoList, GossipAddr, JoinTarget, Name, NameError, socket_addr};
 use crate::formats::snapshot::Notice;
@@ -20,10 +29,10 @@ use crate::wire::{Encoding, WireError};
 /// Declares the log records. Each line contains the level, the name with its fields, and the text.
 macro_rules! records {
     ($($level:ident $record:ident $(($($(#[$attribute:meta])? $field:ident: $type:ty),+))? => $text:literal $(, $value:expr)*;)+) => {
-        /// A log record.
+        /// A log record. `Display` writes its text, without the time and the level.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
         pub enum Log {
-            $(#[doc = concat!("`", $text, "`")] $record $(($($(#[$attribute])? $type),+))?,)+
+            $(#[doc(hidden)] $record $(($($(#[$attribute])? $type),+))?,)+
         }
 
         impl Log {
@@ -65,7 +74,7 @@ macro_rules! records {
 }
 
 // Texts that exist upstream are unchanged (cli.md 3 and 8). Add new records at the end, because the
-// digests of simulations contain the records' numbers.
+// digests of simulations contain the records' numbers. A field called `name` must be a member's.
 records! {
     Info MemberJoin(name: Name, addr: GossipAddr) => "serf: EventMemberJoin: {name} {}", addr.ip();
     Info MemberLeave(name: Name, addr: GossipAddr) => "serf: EventMemberLeave: {name} {}", addr.ip();
@@ -155,6 +164,33 @@ records! {
     Warn QueryTooLong(query: Name, length: usize, most: usize) => "serf: query '{query}' reaches no other member: it takes {length} bytes, and a gossip packet has room for {most}. Shorten its payload or filters";
     Warn EventTooLong(event: Name, length: usize, most: usize) => "serf: user event '{event}' can take a minute to reach all members: it takes {length} bytes, and a gossip packet has room for {most}";
     Err Defect(place: String) => "serf: internal error: a member is missing at {place}. The agent keeps running. Please report this line";
+    Info Coalesced(event: Name, ltime: LamportTime) => "serf: Coalescing skipped user event '{event}' (LTime: {ltime}): a newer one has the same name";
+    Warn Unhandled(event: Name, ltime: LamportTime) => "serf: User event '{event}' (LTime: {ltime}) was still waiting to be coalesced at shutdown";
+    Warn Undelivered(count: usize) => "serf: Shutdown while catching up on user events: {count} were received but not handled";
+    Warn Unsent => "serf: Shutdown while sending user events: the last ones may not reach all members";
+    Warn Unconfirmed => "serf: No member confirmed the last user events before the leave: they may not have arrived";
+    Warn TooOld(count: u64, first: LamportTime, last: LamportTime) => "serf: No member confirmed user events of this agent (count: {count}, LTime: {first} to {last}), and they are now too old to be delivered: they may not have arrived";
+    Warn Missed(missed: Missed) => "serf: Missed user events (count: {}, LTime: {} to {}): {}", missed.count, missed.first, missed.last, missed.loss;
+    Warn Discarded(count: usize) => "serf: Discarded user events (count: {count}): gossip arrives, but no join has completed, so they may be old. Check TCP and the MTU between the hosts";
+    Info InDoubt(count: usize, first: LamportTime, last: LamportTime) => "serf: Skipped user events that may be from before this agent's start, or over 10 minutes old (count: {count}, LTime: {first} to {last})";
+    Debug EventConfirmed(ltime: LamportTime) => "serf: Recorded a missed user event (LTime: {ltime})";
+    Debug EventWithdrawn(ltime: LamportTime) => "serf: Withdrew a missed user event (LTime: {ltime})";
+    Debug RunOffered(run: RunTitle) => "serf: {run} offered";
+    Info RunWithdrawn(run: RunTitle) => "serf: {run} withdrawn before its start";
+    Info RunConfirmed(run: RunTitle) => "serf: {run} started";
+    Info RunEnded(run: RunTitle, result: Box<RunResult>) => "serf: {run} ended: {result}{}", if result.exit_code == Some(0) { ", exit 0" } else { "" };
+    Info RunReported(id: RunId, name: Name, result: Box<RunResult>) => "serf: Run {id} on '{name}': {result}";
+    Info Contact(contact: Contact) => "serf: Contact changed to {contact}: {}", contact.meaning();
+    Warn DeclaredFailed => "serf: Other members had declared this one failed";
+    Info Inherited(informant: Name, failed: Vec<Name>) => "serf: Learned of failed members from {informant}: {}", faults::list(failed, 5);
+    Debug InheritedReaped(name: Name) => "serf: Reaped {name} without an event";
+    Warn InvalidForgetAfter(value: Box<[u8]>) => "serf: The tag {}", Invalid(value);
+    Debug Repairing(name: Name) => "memberlist: Repairing the member list or query clock by a push/pull with {name}";
+    Warn LateAcks(name: Name, round_trip: Duration, timeout: Duration) => "memberlist: Acks from {name} are late: they take {} ms, but the probe timeout is {} ms. A link is slow or full, or a host is overloaded{}", round_trip.as_millis(), timeout.as_millis(), profile_advice(*timeout);
+    Info KeyChanged(change: KeyChange, fingerprint: String, asker: Name) => "serf: {change} the key with the fingerprint {fingerprint}, as asked by '{asker}'";
+    Err LookupUnanswered(id: ResolveId, time: Duration) => "serf: error of the driver: it has not answered Output::Resolve {} for {}, which blocks all joins. Each needs a Stimulus::Resolved, even after a failure. This is logged once", id.0, GoDuration(*time);
+    Err WriteUnanswered(id: PersistId, time: Duration) => "serf: error of the driver, unless the disk hangs: it has not answered Output::Persist {} for {}, which can block a leave or a change of tags or keys. Each needs a Stimulus::Persisted, even after a failure. This is logged once", id.0, GoDuration(*time);
+    Err BadStreamId(id: StreamId) => "serf: error of the driver: it has accepted a stream with the id {}, which is even or in use. Such streams are aborted. This is logged once", id.0;
 }
 
 impl Log {
@@ -165,6 +201,8 @@ impl Log {
         } else if let Self::JoinTargetFailed(JoinError::Contact { .. }) = self {
             // Other addresses of the target may have been contacted successfully.
             Level::Debug
+        } else if let Self::Contact(Contact::CutOff) = self {
+            Level::Warn
         } else {
             self.usual_level()
         }
@@ -189,6 +227,36 @@ impl fmt::Display for Accusation {
             Self::Suspect => "a suspect",
             Self::Dead => "a dead",
         })
+    }
+}
+
+/// What a member's query has done with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyChange {
+    /// The node can now decrypt with it.
+    Installed,
+    /// The node now encrypts with it.
+    MadePrimary,
+    /// The node no longer has it.
+    Removed,
+}
+
+impl fmt::Display for KeyChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Installed => "Installed",
+            Self::MadePrimary => "Switched to",
+            Self::Removed => "Removed",
+        })
+    }
+}
+
+/// The end of the text about late acks, which advises a profile with a longer timeout if there is one.
+fn profile_advice(timeout: Duration) -> &'static str {
+    if timeout < SwimConfig::new(Profile::Wan).probe_timeout {
+        ". If the link is that slow, use the wan profile on all members"
+    } else {
+        ""
     }
 }
 

@@ -32,6 +32,8 @@ pub enum Measurement {
     CoordinateMoved(Duration),
     /// It rejected a member's network coordinate.
     CoordinateRejected,
+    /// It began a push/pull because the checksums in probes kept differing.
+    Repair,
     /// It received a Serf message of this length in bytes.
     SerfReceived(usize),
     /// It sent a Serf message of this length in bytes.

@@ -7,7 +7,7 @@ use core::fmt;
 use core::str::FromStr;
 use core::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::api::phrases::OutputLost;
 use crate::base::lamport::LamportTime;
@@ -88,27 +88,14 @@ pub struct Run {
     /// Whether the members are only selected, and nothing is sent.
     pub dry_run: bool,
     /// Removes the members with these names from the selection.
-    #[serde(default, deserialize_with = "appended")]
     pub exclude: Vec<Name>,
     /// How long a member keeps its place in the batch after it has finished. A restarted agent must
     /// stay up for this long.
-    #[serde(default, deserialize_with = "appended")]
     pub pause: Duration,
     /// Set if the handlers restart their agent or host. A member is then `ok` once they have ended
     /// and a new process is alive, and `timeout` if it is down for longer than this. Without their
     /// result, its stop must have been orderly. This node starts last.
-    #[serde(default, deserialize_with = "appended")]
     pub wait_for_restart: Option<Duration>,
-}
-
-/// Reads a field that 0.2.0 lacks. In its recordings, the entry ends before the field.
-fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    from: D,
-) -> Result<T, D::Error> {
-    if from.is_human_readable() {
-        return T::deserialize(from);
-    }
-    Ok(T::deserialize(from).unwrap_or_default())
 }
 
 impl Run {
@@ -167,7 +154,7 @@ pub(crate) fn is_run_name(name: &[u8]) -> bool {
 }
 
 /// The reason why a run was refused. Nothing was sent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RunError {
     /// The name is empty, too long or reserved.
     #[error(
@@ -393,7 +380,7 @@ impl fmt::Display for RunResult {
 
 /// The progress of a run that this node has asked for. The first update is `Refused` or
 /// `Selected`. After `Selected`, each member gets one `Result` unless it is a dry run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunUpdate {
     /// The run was refused. No other update follows.
     Refused(RunError),
@@ -462,11 +449,43 @@ pub struct RunOffer {
     pub until: Time,
 }
 
-impl fmt::Display for RunOffer {
+impl RunOffer {
+    /// Returns the words for this run in the log.
+    pub(crate) fn title(&self) -> RunTitle {
+        RunTitle {
+            id: self.id,
+            name: Name::new(&self.name),
+            from: self.from.clone(),
+        }
+    }
+}
+
+/// What the log says about an offered run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RunTitle {
+    id: RunId,
+    name: Name,
+    from: Name,
+}
+
+impl fmt::Display for RunTitle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, name, from) = (self.id, Name::new(&self.name), &self.from);
+        let Self { id, name, from } = self;
         write!(f, "Run {id} of '{name}' from '{from}'")
     }
+}
+
+/// What a driver has to do about a run on its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum RunStep {
+    /// Queue it, and answer with [`Report::RunReady`](crate::Report::RunReady), or decline it with
+    /// [`Report::RunEnded`](crate::Report::RunEnded). No handler may start yet.
+    Offered,
+    /// Start its handlers, end them at [`RunOffer::until`], and answer with
+    /// [`Report::RunEnded`](crate::Report::RunEnded).
+    Confirmed,
+    /// Remove it from the queue, because it will not be confirmed.
+    Withdrawn,
 }
 
 /// A run whose handlers an earlier process of this member has started.

@@ -170,15 +170,6 @@ impl EventRecord {
         }
     }
 
-    /// Takes back that the events with these Lamport times were handled.
-    pub(crate) fn retract(&mut self, times: &[LamportTime]) {
-        self.handled
-            .retain(|id, _| times.binary_search(&id.ltime).is_err());
-        if let Some(first) = times.first() {
-            self.marks.clock = self.marks.clock.min(first.previous());
-        }
-    }
-
     /// Appends the whole record.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         for (id, name) in self.handled() {

@@ -17,7 +17,7 @@ use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
 
 use crate::api::io::{Stimulus, StreamEvent, StreamId};
-use crate::api::open::Request;
+use crate::api::report::Report;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::node::Node;
@@ -46,7 +46,7 @@ pub struct Backlog {
 pub struct Postponed {
     /// Set if the input also has answers that those timers may wait for. Pass this to
     /// [`Node::request`] at once, with the time [`Node::before_timers`]. It has no reply.
-    pub answers: Option<Request>,
+    pub answers: Option<Report>,
 }
 
 /// The messages of a datagram that the node handles.
@@ -106,7 +106,7 @@ impl Backlog {
         let must_wait = has(Role::StartsTimeout) || (self.has_postponed_datagram && !may_overtake);
         incoming.clear();
         must_wait.then(|| Postponed {
-            answers: has_answer.then(|| Request::TakeAnswers(from, bytes.into())),
+            answers: has_answer.then(|| Report::TakeAnswers(from, bytes.into())),
         })
     }
 }
@@ -115,14 +115,16 @@ impl Node {
     /// Returns `true` if the next deadline has passed by 100 ms or more, for example because the
     /// process was stopped. The inputs that have waited meanwhile then need a [`Backlog`].
     pub fn was_stalled(&self, now: Time) -> bool {
-        self.next_deadline()
-            .is_some_and(|deadline| now.since(deadline.at) >= limits::STALL_MIN)
+        self.timers
+            .next()
+            .is_some_and(|(deadline, _)| now.since(deadline) >= limits::STALL_MIN)
     }
 
     /// Returns the latest time up to `now` at which an input fires no timer.
     pub fn before_timers(&self, now: Time) -> Time {
-        self.next_deadline()
-            .map_or(now, |deadline| now.min(deadline.at.previous()))
+        self.timers
+            .next()
+            .map_or(now, |(deadline, _)| now.min(deadline.previous()))
     }
 
     /// Returns `true` if a message of a postponed datagram is handled together with its answers. That

@@ -9,7 +9,6 @@ use serde::Serialize;
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::api::io::{Output, StreamAction};
-use crate::api::open::Note;
 
 /// Hashes outputs one after the other.
 #[derive(Clone)]
@@ -91,12 +90,16 @@ impl OutputHash {
             Output::Reply { id, reply } => self.tagged(0x202, &(id, reply)),
             Output::Persist { id, record } => self.tagged(0x203, &(id, record)),
             Output::Log(log) => self.tagged(0x204, log),
+            Output::Run { step, offer } => self.tagged(0x205, &(step, offer)),
+            Output::Attempt { event, may_start } => self.tagged(0x206, &(event, may_start)),
+            Output::DatagramFromNewPort { to, bytes } => {
+                self.number(0x207);
+                self.addr(*to);
+                self.bytes(bytes);
+            }
+            // Nothing depends on these, and there are many.
+            Output::Measurement(_) => {}
         }
-    }
-
-    /// Adds a note.
-    pub fn note(&mut self, note: &Note) {
-        self.tagged(0x205, note);
     }
 
     /// Adds the postcard encoding of a value, so that no field can be forgotten.

@@ -24,8 +24,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::io::{Input, Output, RequestId, Stimulus};
-use crate::api::open::{Note, Request};
+use crate::api::io::{Input, Output, Stimulus};
 use crate::base::limits;
 use crate::base::time::Time;
 
@@ -64,8 +63,7 @@ pub fn build() -> String {
     )
 }
 
-/// Later releases list the inputs of a recording, so new variants go at the end and the others do
-/// not change.
+/// Other releases read the head, to name the build that they cannot replay. So it stays the first variant.
 #[derive(Debug, Serialize, Deserialize)]
 enum Frame<'a> {
     Head(Cow<'a, Head>),
@@ -79,13 +77,6 @@ enum Frame<'a> {
     /// The end of the segment.
     End {
         hash: u64,
-    },
-    /// A request, and the hash of all outputs before it.
-    Request {
-        hash: u64,
-        at: u64,
-        id: RequestId,
-        request: Cow<'a, Request>,
     },
 }
 
@@ -111,22 +102,9 @@ impl Writer {
         frame(&Frame::Input { hash, at, stimulus }, out);
     }
 
-    /// Appends a request. Call this before the node handles it.
-    pub fn request(&self, at: Time, id: RequestId, request: &Request, out: &mut Vec<u8>) {
-        let (hash, at, request) = (self.hash.short(), at.as_nanos(), Cow::Borrowed(request));
-        let content = Frame::Request {
-            hash,
-            at,
-            id,
-            request,
-        };
-        frame(&content, out);
-    }
-
-    /// Adds the node's outputs and notes to the hash.
-    pub fn outputs(&mut self, outputs: &[Output], notes: &[Note]) {
+    /// Adds the node's outputs to the hash.
+    pub fn outputs(&mut self, outputs: &[Output]) {
         outputs.iter().for_each(|output| self.hash.output(output));
-        notes.iter().for_each(|note| self.hash.note(note));
     }
 
     /// Ends the segment.
@@ -167,17 +145,6 @@ pub enum Entry<'a> {
         at: Time,
         /// The stimulus.
         stimulus: Stimulus<'a>,
-    },
-    /// A request.
-    Request {
-        /// Hash of all outputs before the request.
-        hash: u64,
-        /// Time of the request.
-        at: Time,
-        /// The id for its reply.
-        id: RequestId,
-        /// The request.
-        request: Request,
     },
     /// The end of the segment.
     End {
@@ -301,9 +268,7 @@ impl<'a> Reader<'a> {
         match reader.frame()? {
             None => Ok(None),
             Some(Frame::Head(head)) => Ok(Some((head.into_owned(), reader))),
-            Some(Frame::Input { .. } | Frame::Request { .. } | Frame::End { .. }) => {
-                Err(Problem::Head.at(MAGIC.len()))
-            }
+            Some(Frame::Input { .. } | Frame::End { .. }) => Err(Problem::Head.at(MAGIC.len())),
         }
     }
 
@@ -326,17 +291,6 @@ impl<'a> Reader<'a> {
                 hash,
                 at: Time::from_nanos(at),
                 stimulus: stimulus.into_owned(),
-            },
-            Some(Frame::Request {
-                hash,
-                at,
-                id,
-                request,
-            }) => Entry::Request {
-                hash,
-                at: Time::from_nanos(at),
-                id,
-                request: request.into_owned(),
             },
             Some(Frame::End { hash }) => Entry::End { hash },
             Some(Frame::Head(_)) => return Err(Problem::Entry.at(offset)),

@@ -8,7 +8,7 @@ use core::fmt;
 use core::time::Duration;
 
 use super::status::Leftover;
-use crate::api::open::Contact;
+use crate::api::contact::Contact;
 use crate::base::escape::{Breaks, escape_bytes};
 use crate::base::types::Name;
 

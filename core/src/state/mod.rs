@@ -9,6 +9,7 @@
 //! | Rate limits per address | `address_budget.rs`, `sources.rs` |
 //! | How long an answer takes | `round_trips.rs` |
 //! | Past faults, for `serf why` | `evidence.rs` |
+//! | Answers that the driver owes | `owed.rs` |
 //! | Members that left before this node joined | `leavers.rs` |
 //! | What survives a restart or an upgrade | `snapshot_lines.rs`, `stable.rs` |
 //!
@@ -23,6 +24,7 @@ mod drops;
 pub(crate) mod evidence;
 pub(crate) mod leavers;
 pub(crate) mod members;
+pub(crate) mod owed;
 pub(crate) mod query_queue;
 pub(crate) mod queues;
 pub(crate) mod reminders;

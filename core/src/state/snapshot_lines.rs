@@ -120,13 +120,6 @@ impl SnapshotLines {
         self.add(&Line::EventClock(clock));
     }
 
-    /// Takes back that the events with these sorted Lamport times were handled.
-    pub(crate) fn retract_events(&mut self, times: &[LamportTime]) {
-        self.events.retract(times);
-        self.numbers.event_clock = self.events.marks().clock;
-        self.needs_rewrite = true;
-    }
-
     /// Returns `true` if written `lines` are only about the queries of other members, and about their events
     /// after the time `acted_on`.
     pub(crate) fn concern_only_others(&self, lines: &[u8], acted_on: LamportTime) -> bool {

@@ -1,7 +1,7 @@
 //! The part of a checkpoint that every release reads.
 //!
-//! The encoding of these types must never change. So they contain only public types that cannot get
-//! new fields or variants. CI compares those public types with the last release.
+//! The encoding of these types must never change. So a type in them that gets a new field or variant
+//! needs a copy of its old form here, like [`Config`]. The frozen checkpoints of each release test that.
 //!
 //! When another release restores a checkpoint, any state that is not stored here starts afresh. To
 //! keep more, append another struct after the last one. An earlier release ignores the extra bytes.
@@ -13,18 +13,18 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::Config;
+use crate::api::config::{Config, DeliveryConfig, SerfConfig, SwimConfig, Wire};
 use crate::api::event::{MemberEventKind, MemberInfo};
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
-use crate::base::types::{GossipAddr, Incarnation, Name, QueryId};
+use crate::base::types::{GossipAddr, Incarnation, Name, QueryId, Tags, Versions};
 use crate::wire::keyring::Key;
 use crate::wire::{SwimState, UserEvent};
 
 /// The state that a node keeps when another release restores its checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableState {
-    pub(crate) config: Config,
+    pub(crate) config: StableConfig,
     pub(crate) now: Time,
     /// The keys, primary first, each with the number of messages encrypted with it.
     pub(crate) keys: Vec<(Key, u64)>,
@@ -35,6 +35,37 @@ pub(crate) struct StableState {
     /// All entries of the member table, including this node. Empty before the first input.
     pub(crate) members: Vec<StableMember>,
     pub(crate) serf: StableSerf,
+}
+
+/// The fields that a [`Config`] has had in all releases. The others are appended to the state.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableConfig(#[serde(with = "FirstFields")] pub(crate) Config);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Config")]
+struct FirstFields {
+    name: Name,
+    advertise: GossipAddr,
+    sends_from_advertise: bool,
+    tags: Tags,
+    versions: Versions,
+    keys: Vec<Key>,
+    label: Box<[u8]>,
+    wire: Wire,
+    compress: bool,
+    swim: SwimConfig,
+    serf: SerfConfig,
+    simulation: bool,
+    trace: bool,
+    persist: bool,
+    #[serde(skip)]
+    delivery: DeliveryConfig,
+    #[serde(skip)]
+    bind_port: Option<u16>,
+    #[serde(skip)]
+    measure: bool,
+    #[serde(skip)]
+    is_standalone: bool,
 }
 
 /// An entry of the member table.
@@ -109,4 +140,13 @@ pub(crate) struct StablePast {
 pub(crate) struct StableExpiries {
     /// The former members that had the tag `forget_after`, and when they expire.
     pub(crate) former: Vec<(Name, Time)>,
+}
+
+/// Settings that describe the driver, stored after [`StableExpiries`]. Absent in checkpoints of 0.2.7 and
+/// earlier.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StableDriver {
+    pub(crate) reports_handled: bool,
+    pub(crate) measure: bool,
+    pub(crate) is_standalone: bool,
 }

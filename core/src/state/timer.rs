@@ -1,11 +1,8 @@
 //! The list of the core's timers.
-//!
-//! Drivers see a timer as a [`TimerKind`], which is a released enum and cannot get new variants. So
-//! the core has its own enum, and converts it only when it reports a deadline.
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::{Activity, TimerKind};
+use crate::api::activity::Activity;
 use crate::api::io::StreamId;
 use crate::base::types::{SeqNo, Slot};
 
@@ -13,11 +10,11 @@ use crate::base::types::{SeqNo, Slot};
 /// all of its timers.
 macro_rules! timers {
     ($($layer:ident($layer_enum:ident) {
-        $($(#[$doc:meta])* $name:ident $(($number:ident: $type:ty))? => $kind:ident $(($value:expr))?,)*
+        $($(#[$doc:meta])* $name:ident $(($number:ident: $type:ty))? => $activity:ident,)*
     })*) => {
         /// A timer. Each value has at most one deadline at a time.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        pub(crate) enum Timer {
+        pub enum Timer {
             $($($(#[$doc])* $name $(($type))?,)*)*
         }
 
@@ -32,10 +29,11 @@ macro_rules! timers {
         }
 
         impl Timer {
-            /// Returns the name under which drivers see the timer.
-            pub(crate) const fn kind(self) -> TimerKind {
+            /// Returns the timer's [`Activity`]. While the driver stalls that activity, the timer does not
+            /// fire.
+            pub(crate) const fn activity(self) -> Activity {
                 match self {
-                    $($(Self::$name $(($number))? => TimerKind::$kind $(($value))?,)*)*
+                    $($(Self::$name { .. } => Activity::$activity,)*)*
                 }
             }
 
@@ -48,77 +46,99 @@ macro_rules! timers {
     };
 }
 
-// Each row is `Timer => TimerKind`. Timers with the same name on both sides are documented at
-// `TimerKind`. The others are reported as `BroadcastWait`. The number in that variant normally
-// identifies a waiting command, so these timers use numbers that are too high for any command.
+// Each row is `Timer => Activity`.
 timers! {
     Swim(SwimTimer) {
-        ProbeTick => ProbeTick,
-        ProbeTimeout => ProbeTimeout,
-        ProbeDeadline => ProbeDeadline,
-        RelayNack(seq: SeqNo) => RelayNack(seq),
-        RelayEnd(seq: SeqNo) => RelayEnd(seq),
-        Suspicion(slot: Slot) => Suspicion(slot),
-        Claim(slot: Slot) => Claim(slot),
+        /// The next probe is due.
+        ProbeTick => Probe,
+        /// The direct ping of the running probe has timed out.
+        ProbeTimeout => Probe,
+        /// The running probe ends.
+        ProbeDeadline => Probe,
+        /// As a relay, we send a nack if our ping with this number has not been answered.
+        RelayNack(seq: SeqNo) => Nack,
+        /// As a relay, we stop waiting for the ack of our ping with this number.
+        RelayEnd(seq: SeqNo) => Nack,
+        /// The suspicion timeout of this member has expired.
+        Suspicion(slot: Slot) => Upkeep,
+        /// The next step of a claim to this member's name is due.
+        Claim(slot: Slot) => Probe,
+        /// The next gossip round is due.
         Gossip => Gossip,
+        /// The next periodic push/pull is due.
         PushPull => PushPull,
-        Stream(id: StreamId) => Stream(id),
+        /// The timeout of this stream has expired.
+        Stream(id: StreamId) => Stream,
         /// A client's pings are repeated over TCP, or time out.
-        OnDemandPings => BroadcastWait(u64::MAX - 6),
+        OnDemandPings => Serf,
         /// No member has answered for a while, so several are pinged.
-        Silence => BroadcastWait(u64::MAX - 7),
+        Silence => Serf,
     }
     Serf(SerfTimer) {
-        Reap => Reap,
-        Reconnect => Reconnect,
-        RetryJoin => RetryJoin,
-        Leave => Leave,
-        BroadcastWait(number: u64) => BroadcastWait(number),
-        LeavingCheck => LeavingCheck,
-        CoalescePeriod => CoalescePeriod,
-        CoalesceQuiet => CoalesceQuiet,
-        QueueCheck => QueueCheck,
-        QueryEnd(number: u64) => QueryEnd(number),
-        KeyRetry => KeyRetry,
-        Prune => Prune,
-        SnapshotClocks => SnapshotClocks,
-        SnapshotRetry => SnapshotRetry,
-        SnapshotJoin => SnapshotJoin,
-        UserCoalescePeriod => UserCoalescePeriod,
-        UserCoalesceQuiet => UserCoalesceQuiet,
-        Why => Why,
+        /// Members, tombstones or buffered intents may have to be forgotten.
+        Reap => Upkeep,
+        /// The next attempt to reconnect to a failed member is due.
+        Reconnect => Serf,
+        /// The next attempt to contact the retry-join targets is due.
+        RetryJoin => Serf,
+        /// The current step of a graceful leave ends.
+        Leave => Serf,
+        /// The broadcast of a force-leave or a tag change has timed out.
+        BroadcastWait(number: u64) => Serf,
+        /// Members that are marked as leaving but still respond may become alive again.
+        LeavingCheck => Upkeep,
+        /// The window of coalesced member events closes.
+        CoalescePeriod => Upkeep,
+        /// No member event has arrived during the quiet time.
+        CoalesceQuiet => Upkeep,
+        /// The lengths of the broadcast queues are checked.
+        QueueCheck => Upkeep,
+        /// One of our queries has timed out.
+        QueryEnd(number: u64) => Upkeep,
+        /// Members that have not responded to a key query are asked again.
+        KeyRetry => Serf,
+        /// Members that were leaving when they were pruned are forgotten.
+        Prune => Upkeep,
+        /// Changed Lamport clocks are written to the snapshot.
+        SnapshotClocks => Upkeep,
+        /// Writing the snapshot is retried after a failure.
+        SnapshotRetry => Upkeep,
+        /// The peers of the snapshot are contacted again.
+        SnapshotJoin => Serf,
+        /// The window of coalesced user events closes.
+        UserCoalescePeriod => Upkeep,
+        /// No user event has arrived during the quiet time.
+        UserCoalesceQuiet => Upkeep,
+        /// The next round of a diagnosis is due.
+        Why => Serf,
         /// The next datagrams of a direct send are due.
-        DirectSend => BroadcastWait(u64::MAX),
+        DirectSend => Serf,
         /// Members that have not responded to our queries are asked again.
-        QueryRetry => BroadcastWait(u64::MAX - 1),
+        QueryRetry => Serf,
         /// The cached responses to expired queries are dropped.
-        ResponsesEnd => BroadcastWait(u64::MAX - 2),
+        ResponsesEnd => Serf,
         /// The next summary of our user events is due.
-        CatchUp => BroadcastWait(u64::MAX - 3),
+        CatchUp => Serf,
         /// The next step of a run is due.
-        Runs => BroadcastWait(u64::MAX - 4),
+        Runs => Serf,
         /// Waiting user events are delivered, expired ones dropped, or missed ones reported.
-        Events => BroadcastWait(u64::MAX - 5),
+        Events => Serf,
         /// A retry-join stops waiting for the acks of its addresses, or pings them again.
-        JoinPings => BroadcastWait(u64::MAX - 8),
+        JoinPings => Serf,
         /// The next members are asked for their release.
-        Releases => BroadcastWait(u64::MAX - 10),
+        Releases => Serf,
         /// The askers for which datagrams wait are pinged again.
-        UnprovenAskers => BroadcastWait(u64::MAX - 11),
+        UnprovenAskers => Serf,
     }
     Node(NodeTimer) {
         /// The next answer to a push/pull may be sent.
-        PushPullTurn => BroadcastWait(u64::MAX - 9),
+        PushPullTurn => Serf,
+        /// The driver owes the answer to a lookup or a write for too long.
+        Answers => Upkeep,
     }
 }
 
 impl Timer {
-    /// Returns the timer's [`Activity`]. While the driver stalls that activity, the timer does not
-    /// fire.
-    pub(crate) const fn activity(self) -> Activity {
-        self.kind().activity()
-    }
-
     /// Returns `true` if there can be many timers of this kind, each with its own number.
     pub(crate) const fn is_numbered(self) -> bool {
         matches!(

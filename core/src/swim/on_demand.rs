@@ -11,7 +11,7 @@
 //!
 //! # Invariants
 //!
-//! - Every request gets exactly one [`Note::Pinged`], after [`limits::PING_TIMEOUT_MAX`] at the latest.
+//! - Every request gets exactly one [`Reply::Pinged`], after [`limits::PING_TIMEOUT_MAX`] at the latest.
 //! - Only direct answers count. No relay is asked.
 //! - The result changes no member's state and not the local health score.
 //! - `OnDemandPings` is armed for the earliest step of all requests.
@@ -20,9 +20,9 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::command::Reply;
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
-use crate::api::open::Note;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, SeqNo};
@@ -111,7 +111,7 @@ impl OnDemandPings {
         let now = ctx.now;
         let is_over = |it: &mut Pending| it.silent.is_empty() || it.deadline <= now;
         for request in self.requests.extract_if(.., is_over) {
-            ctx.notes.push(Note::Pinged(request.id, request.answered));
+            ctx.reply(request.id, Reply::Pinged(request.answered));
         }
         let next_step = |it: &Pending| it.streams_at.unwrap_or(it.deadline);
         match self.requests.iter().map(next_step).min() {

@@ -27,7 +27,8 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::SwimConfig;
-use crate::api::open::Note;
+use crate::api::log::Log;
+use crate::api::measurement::Measurement;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
@@ -105,7 +106,8 @@ impl Repair {
                 difference,
                 has_refuted: false,
             });
-            ctx.notes.push(Note::Repairing(name));
+            ctx.log(Log::Repairing(name));
+            ctx.measure(Measurement::Repair);
             streams.open_exchange(ctx, ExchangeKind::Repair, to, ctx.active_encoding());
         }
     }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::config::SwimConfig;
 use crate::api::io::Activity;
-use crate::api::open::Note;
+use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(super) silence: Silence,
     /// Limits the pings of [`Self::measure`].
     measuring_pings: TokenBucket,
-    /// The earliest time for the next [`Note::LateAcks`].
+    /// The earliest time for the next [`Log::LateAcks`].
     next_late_warning: Time,
     /// Events that Serf has not processed yet.
     pub(super) events: Vec<SwimEvent>,
@@ -196,7 +196,7 @@ impl Shared {
         {
             self.next_late_warning = ctx.now + LATE_WARNING_INTERVAL;
             let timeout = ctx.config.swim.probe_timeout;
-            ctx.notes.push(Note::LateAcks(name, round_trip, timeout));
+            ctx.log(Log::LateAcks(name, round_trip, timeout));
         }
     }
 

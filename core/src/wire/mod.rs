@@ -82,6 +82,7 @@ impl Encoding {
     }
 
     /// Appends one encoded message.
+    #[doc(hidden)]
     pub fn encode(self, message: &Message, out: &mut Vec<u8>) {
         match self {
             Self::Native => native::encode(message, out),
@@ -93,6 +94,7 @@ impl Encoding {
     ///
     /// # Errors
     /// Returns an error if it cannot be decoded.
+    #[doc(hidden)]
     pub fn decode(self, bytes: &[u8]) -> Result<Message, WireError> {
         match self {
             Self::Native => native::decode(bytes),

@@ -9,7 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::internal::io::TimerKind;
+use villein_core::config::DeliveryConfig;
+use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig, Versions, Wire};
+use villein_core::diagnosis::SwimState;
+use villein_core::error::{CommandError, WireError};
+use villein_core::internal::Timer;
 use villein_core::internal::limits;
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::keyring::Keyring;
@@ -17,13 +21,13 @@ use villein_core::internal::wire::{
     Accused, Ack, Alive, Envelope, IndirectPing, Intent, Message, NodeState, Ping, PushPull, Query,
     QueryResponse, Relay, ReplyTo, SerfMessage, SerfState, StreamMessage,
 };
+use villein_core::run::{RunOffer, RunStep};
 use villein_core::{
-    Activity, Coalesce, Command, CommandError, Config, Contact, Event, Filter, GossipAddr,
-    Incarnation, Input, JoinTarget, Key, KeyRequest, LamportTime, Level, Log, MemberEventKind,
-    Meta, Name, Node, Note, Options, Output, Persist, PersistError, PersistId, Profile, QueryId,
-    QueryKey, Question, Reply, Request, RequestId, ResolveError, ResolveId, RetryJoin, Saved, Seed,
-    SnapshotConfig, Status, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, SwimState,
-    Tags, Time, UserEvent, Versions, Wire, WireError,
+    Activity, Command, Config, Contact, Event, Filter, GossipAddr, Incarnation, Input, JoinTarget,
+    Key, KeyRequest, LamportTime, Level, Log, MemberEventKind, Meta, Name, Node, Output, Persist,
+    PersistError, PersistId, Profile, QueryId, QueryKey, Question, Reply, Report, RequestId,
+    ResolveError, ResolveId, Saved, Seed, Status, Stimulus, StreamAction, StreamError, StreamEvent,
+    StreamId, Tags, Time, UserEvent,
 };
 use villein_testing::{Random, is_thorough, repetitions};
 

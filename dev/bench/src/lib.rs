@@ -5,7 +5,8 @@ use std::hint::black_box;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use villein_core::internal::io::TimerKind;
+use villein_core::diagnosis::{Encoding, SwimState};
+use villein_core::internal::Timer;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::limits;
 use villein_core::internal::types::SeqNo;
@@ -14,8 +15,8 @@ use villein_core::internal::wire::{
     SerfState, StreamMessage, native, seal_stream,
 };
 use villein_core::{
-    Config, Encoding, GossipAddr, Incarnation, Input, Key, LamportTime, Meta, Name, Node, Output,
-    Profile, Saved, Seed, Stimulus, StreamEvent, StreamId, SwimState, Time, UserEvent,
+    Config, GossipAddr, Incarnation, Input, Key, LamportTime, Meta, Name, Node, Output, Profile,
+    Saved, Seed, Stimulus, StreamEvent, StreamId, Time, UserEvent,
 };
 
 // The manifest says why it names these. Cargo would report them as unused.
@@ -105,7 +106,7 @@ impl Bench {
                 "every member is known"
             );
         }
-        while let Some(at) = bench.node.timer(TimerKind::Gossip) {
+        while let Some(at) = bench.node.timer(Timer::Gossip) {
             bench.now = at;
             bench.give(Stimulus::Tick);
         }

@@ -1,13 +1,15 @@
 //! Datagrams and streams, layer by layer. The target of an inner layer adds the outer ones itself,
 //! so that a fuzzer does not have to find them.
 
+use villein_core::Key;
+use villein_core::diagnosis::Encoding;
+use villein_core::error::WireError;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::limits;
 use villein_core::internal::wire::memberlist::{self, Progress};
 use villein_core::internal::wire::{
     Budget, Envelope, Incoming, Message, Pieces, StreamMessage, native, open_stream, seal_stream,
 };
-use villein_core::{Encoding, Key, WireError};
 use villein_daemon::reread_mdns;
 
 use crate::measure::within;

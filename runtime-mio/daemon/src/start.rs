@@ -25,7 +25,8 @@ impl Daemon {
     ///
     /// # Errors
     /// Fails if an address is in use or not local, or if the configuration is invalid.
-    pub fn start(options: Options) -> Result<Self, StartError> {
+    pub fn start(mut options: Options) -> Result<Self, StartError> {
+        options.driver.config.measure = true;
         Driver::start(options.driver, DaemonSetup(options.daemon)).map(Self)
     }
 

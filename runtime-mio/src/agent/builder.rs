@@ -13,11 +13,9 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use villein_core::config::{RetryJoin, SnapshotConfig};
 use villein_core::internal::settings::agent_keys;
-use villein_core::{
-    Config, JoinTarget, Key, Level, Options as NodeOptions, Profile as CoreProfile, RetryJoin,
-    SnapshotConfig,
-};
+use villein_core::{Config, JoinTarget, Key, Level, Profile as CoreProfile};
 
 use crate::agent::log::{LogLevel, LogLines, OnLog, Queued};
 use crate::agent::readers::{EndFeeds, Readers};
@@ -61,7 +59,7 @@ pub struct Builder {
 
 /// One call of `Builder::setting`. It is a closure, so that the table of settings is linked only
 /// into programs that call that method.
-type Setting = Arc<dyn Fn(&mut Config, &mut NodeOptions) -> Result<(), String> + Send + Sync>;
+type Setting = Arc<dyn Fn(&mut Config) -> Result<(), String> + Send + Sync>;
 
 /// The distances between the members. All members of a cluster need the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -200,8 +198,8 @@ impl Builder {
     pub fn setting(mut self, name: impl Into<String>, value: impl fmt::Display) -> Self {
         let name = name.into();
         let value = value.to_string();
-        self.settings.push(Arc::new(move |config, options| {
-            agent_keys::apply(&name, &value, config, options)
+        self.settings.push(Arc::new(move |config| {
+            agent_keys::apply(&name, &value, config)
         }));
         self
     }
@@ -283,9 +281,8 @@ impl Builder {
         bind: SocketAddr,
         advertise: Option<SocketAddr>,
     ) -> Result<Options, Error> {
-        let (config, node_options) = self.config(bind)?;
+        let config = self.config(bind)?;
         let mut options = Options::new(config, bind);
-        options.node = node_options;
         options.advertise = advertise;
         options.advertises_bound_port = self.advertises_no_port() && bind.port() == 0;
         options.files.snapshot = self.snapshot.take();
@@ -351,7 +348,7 @@ impl Builder {
     }
 
     /// Returns the configuration of the node. The driver sets the advertised address.
-    pub(crate) fn config(&self, bind: SocketAddr) -> Result<(Config, NodeOptions), Error> {
+    pub(crate) fn config(&self, bind: SocketAddr) -> Result<Config, Error> {
         if let Some(error) = self.join.iter().find_map(|target| target.problem()) {
             return Err(Error::Start(format!("address to join: {error}")));
         }
@@ -387,14 +384,11 @@ impl Builder {
         } else {
             None
         };
-        let mut options = NodeOptions {
-            replay: self.replay,
-            ..NodeOptions::default()
-        };
+        config.delivery.replay = self.replay;
         for setting in &self.settings {
-            setting(&mut config, &mut options).map_err(Error::Start)?;
+            setting(&mut config).map_err(Error::Start)?;
         }
-        Ok((config, options))
+        Ok(config)
     }
 }
 

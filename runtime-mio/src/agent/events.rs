@@ -9,8 +9,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 
+use villein_core::diagnosis::SwimState;
 use villein_core::{
-    Command, Contact, MemberInfo, MemberView, QueryEvent, QueryKey, Status as CoreStatus, SwimState,
+    Command, Contact, MemberInfo, MemberView, QueryEvent, QueryKey, Status as CoreStatus,
 };
 
 use crate::agent::feed::Pending;

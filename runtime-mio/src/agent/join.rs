@@ -6,10 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use villein_core::{
-    Command, ExchangeError, JoinError as TargetError, Node, Reply, Status, StreamError, Time,
-    WireError,
-};
+use villein_core::error::{ExchangeError, JoinError as TargetError, WireError};
+use villein_core::{Command, Node, Reply, Status, StreamError, Time};
 
 use crate::agent::feed::{Pending, Sender, pending};
 use crate::agent::request::{Error, refusal, request};

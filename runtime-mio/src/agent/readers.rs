@@ -7,9 +7,7 @@
 use std::sync::{Arc, Weak};
 
 use villein_core::internal::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
-use villein_core::{
-    Contact, Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus,
-};
+use villein_core::{Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus};
 
 use crate::agent::events::{Event, Member, Missed, Query, UserEvent, text};
 use crate::agent::feed::{Bound, Feed, Lane, Sender, feed};
@@ -186,23 +184,15 @@ impl Feeds for Readers {
             })),
             CoreEvent::Query(query) => self.publish(&Event::Query(Query::of(query, controls))),
             CoreEvent::Shutdown(_) => self.publish(&Event::NameTaken),
+            CoreEvent::Missed(missed) => self.publish(&Event::Missed(Missed {
+                count: missed.count,
+                first: missed.first.0,
+                last: missed.last.0,
+            })),
+            CoreEvent::Contact(contact) => self.publish(&Event::Contact(*contact)),
+            CoreEvent::DeclaredFailed => self.publish(&Event::DeclaredFailed),
+            CoreEvent::InheritedReaped(_) => {}
         }
-    }
-
-    fn on_missed(&self, missed: &villein_core::Missed) {
-        self.publish(&Event::Missed(Missed {
-            count: missed.count,
-            first: missed.first.0,
-            last: missed.last.0,
-        }));
-    }
-
-    fn on_contact(&self, contact: Contact) {
-        self.publish(&Event::Contact(contact));
-    }
-
-    fn on_declared_failed(&self) {
-        self.publish(&Event::DeclaredFailed);
     }
 }
 

@@ -5,7 +5,8 @@
 
 use std::fmt;
 
-use villein_core::{Command, CommandError, Reply};
+use villein_core::error::CommandError;
+use villein_core::{Command, Reply};
 
 use crate::agent::feed::{Pending, pending};
 use crate::agent::join::JoinError;
@@ -95,10 +96,10 @@ pub(super) fn request_or_warn_if_too_long(
 
 /// Returns the result of a command that only succeeds or fails.
 pub(super) fn done(reply: Reply) -> Option<Result<(), Error>> {
-    Some(match reply {
-        Reply::Failed(_) => Err(refusal(reply)),
-        _ => Ok(()),
-    })
+    match reply {
+        Reply::Failed(_) => Some(Err(refusal(reply))),
+        reply => reply.is_last().then_some(Ok(())),
+    }
 }
 
 /// Returns the error of a command that has failed.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use villein_core::{Amount, Run as CoreRun, RunError, RunStatus, RunUpdate};
+use villein_core::run::{Amount, Run as CoreRun, RunError, RunStatus, RunUpdate};
 
 use crate::agent::events::text;
 use crate::agent::feed::{Feed, Pending, feed, pending};

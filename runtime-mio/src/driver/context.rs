@@ -11,7 +11,7 @@ use std::mem;
 use std::time::Duration;
 
 use mio::Registry;
-use villein_core::{Command, Node, Request, RequestId, Stimulus, Time};
+use villein_core::{Command, Node, Report, RequestId, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
@@ -46,15 +46,9 @@ pub(crate) struct Commands<Ticket> {
     askers: BTreeMap<RequestId, Asker<Ticket>>,
     next_id: u64,
     /// What the core gets after the current call.
-    queue: Vec<(RequestId, Queued)>,
+    queue: Vec<Stimulus<'static>>,
     has_requested_leave: bool,
     pub(super) end_delay: EndDelay<Ticket>,
-}
-
-/// A command or a request for the core.
-enum Queued {
-    Command(Command),
-    Request(Request),
 }
 
 /// The requester of a command, which gets the reply.
@@ -78,16 +72,12 @@ impl<Ticket> Commands<Ticket> {
 
     /// Gives a command. The reply goes to `asker`.
     pub(crate) fn give(&mut self, asker: Asker<Ticket>, command: Command) {
-        self.push(asker, Queued::Command(command));
-    }
-
-    fn push(&mut self, asker: Asker<Ticket>, queued: Queued) {
         let id = RequestId(self.next_id);
         self.next_id += 1;
         if !matches!(asker, Asker::Nobody) {
             self.askers.insert(id, asker);
         }
-        self.queue.push((id, queued));
+        self.queue.push(Stimulus::Command { id, command });
     }
 
     /// Removes the requester of a command. [`Self::expect_more`] puts it back for another reply.
@@ -122,9 +112,9 @@ impl<Ticket> Context<'_, Ticket> {
         self.commands.give(Asker::Part(ticket), command);
     }
 
-    /// Gives a request to the core. Its reply, if it has one, goes to `asker`.
-    pub fn request(&mut self, asker: Asker<Ticket>, request: Request) {
-        self.commands.push(asker, Queued::Request(request));
+    /// Tells the core something.
+    pub fn report(&mut self, report: Report) {
+        self.commands.queue.push(Stimulus::Report(report));
     }
 
     /// Returns the tickets of the commands that wait for a reply.
@@ -149,11 +139,6 @@ impl<Ticket> Context<'_, Ticket> {
             self.commands.askers.remove(id);
         }
         gone
-    }
-
-    /// Ends a query before its timeout.
-    pub fn end_query(&mut self, id: RequestId) {
-        self.commands.give(Asker::Nobody, Command::EndQuery(id));
     }
 
     /// Returns the stage of the agent's life.
@@ -251,19 +236,16 @@ impl<P: Parts> Driver<P> {
         self.carry_out_commands();
     }
 
-    /// Gives a request to the core.
-    pub fn request(&mut self, asker: Asker<P::Ticket>, request: Request) {
-        self.commands.push(asker, Queued::Request(request));
+    /// Tells the core something.
+    pub fn report(&mut self, report: Report) {
+        self.commands.queue.push(Stimulus::Report(report));
         self.carry_out_commands();
     }
 
     fn carry_out_commands(&mut self) {
-        for (id, queued) in mem::take(&mut self.commands.queue) {
+        for stimulus in mem::take(&mut self.commands.queue) {
             let now = self.prepare_command();
-            match queued {
-                Queued::Command(command) => self.feed(now, Stimulus::Command { id, command }),
-                Queued::Request(request) => self.feed_request(now, id, request),
-            }
+            self.feed(now, stimulus);
         }
     }
 }

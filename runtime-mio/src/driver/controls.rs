@@ -12,7 +12,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mio::Waker;
-use villein_core::{Command, Node, Reply, Run, RunUpdate, Time};
+use villein_core::run::{Run, RunUpdate};
+use villein_core::{Command, Node, Reply, Time};
 
 use crate::limits::CONTROLS_MAX;
 use crate::os::threads::Watched;

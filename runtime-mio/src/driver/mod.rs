@@ -8,7 +8,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `options.rs`, `start.rs` | The start |
-//! | `outputs.rs` | Performs the outputs and notes of the core |
+//! | `outputs.rs` | Performs the outputs of the core |
 //! | `stall.rs` | Keeps the inputs in order after the process was stopped |
 //! | `parts.rs`, `context.rs` | How the loop calls its parts, and what they may use |
 //! | `controls.rs`, `program.rs` | Serve an `Agent` without I/O, for this driver and the simulated one |
@@ -53,7 +53,7 @@ use std::time::Duration;
 use mio::event::Event as Readiness;
 use mio::{Events, Poll};
 use villein_core::internal::keyring;
-use villein_core::{Input, LamportTime, Node, Note, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{Input, LamportTime, Node, Output, Stimulus, Time};
 
 pub use stage::{End, LeaveDeadline, Stage};
 pub use start::advertised;
@@ -83,6 +83,8 @@ const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
 /// Interval at which a leaving agent checks whether its last user events have been sent. It has to
 /// poll, because the end of that sending does not trigger housekeeping.
 const EVENTS_CHECKED_EVERY: Duration = Duration::from_millis(10);
+/// Outputs for which memory stays allocated. A join has several for each member.
+const OUTPUTS_KEPT: usize = 256;
 /// Smallest change of the suspended time that counts as a suspend.
 const SUSPENDED_MIN: Duration = Duration::from_secs(1);
 
@@ -104,11 +106,11 @@ pub struct Driver<P: Parts> {
     commands: Commands<P::Ticket>,
     /// Inputs that report failed or delayed outputs. They wait until all outputs are performed.
     feedback: VecDeque<Stimulus<'static>>,
-    /// Empty between inputs. It is kept for its allocation.
+    /// The outputs that wait for those before them. An input that reacts to an output adds its own here.
     outputs: Vec<Output>,
-    /// Notes of the core that wait until the outputs before them are performed.
-    notes: VecDeque<Note>,
-    /// Set while the outputs and notes of an input are being performed.
+    /// The outputs that are being performed. It is empty between inputs, and kept for its allocation.
+    batch: Vec<Output>,
+    /// Set while outputs are being performed.
     is_performing: bool,
     /// The buffer for all reads.
     buffer: Box<[u8]>,
@@ -150,7 +152,7 @@ impl<P: Parts> Driver<P> {
     /// Runs the agent until it is stopped.
     pub fn run(mut self) -> Exit {
         let now = self.clock.now();
-        self.mix_entropy(now);
+        self.feed(now, Stimulus::Tick);
         self.call(now, |parts, context| parts.begin(context));
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         loop {
@@ -195,7 +197,8 @@ impl<P: Parts> Driver<P> {
         self.log_pause(now, suspended.unwrap_or_default());
         if let Some(length) = suspended {
             let at = self.node.before_timers(now);
-            self.feed_request(at, RequestId(0), Request::Suspended(length));
+            let entropy = self.fresh_entropy();
+            self.feed(at, Stimulus::Suspended { length, entropy });
         }
         // Input that had arrived before this wake-up is handled before a deadline that has passed
         // meanwhile. Otherwise a stall of this process would look like a silent peer
@@ -204,10 +207,10 @@ impl<P: Parts> Driver<P> {
             self.catch_up(now);
         }
         for progress in self.network.take_progress() {
-            self.feed_request(self.node.before_timers(now), RequestId(0), progress);
+            self.feed(self.node.before_timers(now), progress);
         }
         self.take_network(now);
-        if self.core_deadline().is_some_and(|at| at <= now) {
+        if self.node.next_deadline().is_some_and(|at| at <= now) {
             self.feed(now, Stimulus::Tick);
         }
         for stimulus in self
@@ -216,8 +219,10 @@ impl<P: Parts> Driver<P> {
         {
             self.feed(now, stimulus);
         }
-        if now >= self.entropy_at || suspended.is_some() {
-            self.mix_entropy(now);
+        if now >= self.entropy_at {
+            self.entropy_at = now + ENTROPY_INTERVAL;
+            let bytes = self.fresh_entropy();
+            self.feed(now, Stimulus::Entropy { bytes });
         }
         self.needs_housekeeping |= self.program.observe(&self.node, now);
         // Most turns of an idle agent handle one packet. Skipping housekeeping keeps its data out
@@ -248,7 +253,7 @@ impl<P: Parts> Driver<P> {
     fn housekeeping(&mut self, now: Time) -> Result<(), Exit> {
         self.lap(PROTOCOL);
         for problem in self.network.log_problems(now, &mut self.logger) {
-            self.request(Asker::Nobody, problem);
+            self.report(problem);
         }
         while let Some(Finished {
             id,
@@ -266,7 +271,7 @@ impl<P: Parts> Driver<P> {
             self.feed(now, Stimulus::Resolved { id, result });
         }
         if let Some(shortage) = self.resolver.shortage.take() {
-            self.request(Asker::Nobody, shortage.report("names cannot be looked up"));
+            self.report(shortage.report("names cannot be looked up"));
         }
         self.poll_files(now);
         self.network
@@ -320,12 +325,8 @@ impl<P: Parts> Driver<P> {
             return Some(Duration::ZERO);
         }
         let own = self.housekeeping_at.min(self.entropy_at);
-        let at = self.core_deadline().map_or(own, |at| at.min(own));
+        let at = self.node.next_deadline().map_or(own, |at| at.min(own));
         Some(at.since(now))
-    }
-
-    fn core_deadline(&self) -> Option<Time> {
-        self.node.next_deadline().map(|deadline| deadline.at)
     }
 
     /// Returns the time of the next housekeeping if nothing happens before.
@@ -395,48 +396,35 @@ impl<P: Parts> Driver<P> {
     /// Passes one input to the core and performs all resulting outputs.
     fn feed(&mut self, at: Time, stimulus: Stimulus<'_>) {
         self.last_input_at = self.last_input_at.max(at);
-        let mut outputs = mem::take(&mut self.outputs);
-        self.handle(stimulus, &mut outputs);
-        self.perform_all(outputs);
+        self.handle(stimulus);
+        self.perform_all();
     }
 
-    /// Passes one request to the core and performs all resulting outputs.
-    fn feed_request(&mut self, at: Time, id: RequestId, request: Request) {
-        self.last_input_at = self.last_input_at.max(at);
-        #[cfg(feature = "record")]
-        if let Some(recorder) = &mut self.recorder
-            && let Some(notice) = recorder.request(&self.node, self.last_input_at, id, &request)
-        {
-            notice.log(&mut self.logger);
+    /// Performs the outputs in their order and passes their feedback to the core, until no more follow.
+    fn perform_all(&mut self) {
+        if mem::replace(&mut self.is_performing, true) {
+            return;
         }
-        let outputs = self.node.request(self.last_input_at, id, request);
-        self.after_input(&outputs);
-        self.perform_all(outputs);
-    }
-
-    /// Performs outputs and passes their feedback to the core, until no more follow. Notes come last.
-    fn perform_all(&mut self, mut outputs: Vec<Output>) {
-        let was_performing = mem::replace(&mut self.is_performing, true);
+        let mut batch = mem::take(&mut self.batch);
         loop {
-            for output in outputs.drain(..) {
-                self.perform(output);
-            }
-            let Some(stimulus) = self.feedback.pop_front() else {
+            if !self.outputs.is_empty() {
+                mem::swap(&mut batch, &mut self.outputs);
+                batch.drain(..).for_each(|output| self.perform(output));
+                batch.shrink_to(OUTPUTS_KEPT);
+            } else if let Some(stimulus) = self.feedback.pop_front() {
+                self.handle(stimulus);
+            } else {
                 break;
-            };
-            self.handle(stimulus, &mut outputs);
+            }
         }
-        self.outputs = outputs;
-        while let Some(note) = self.notes.pop_front() {
-            self.on_note(note);
-        }
-        self.is_performing = was_performing;
+        self.batch = batch;
+        self.is_performing = false;
     }
 
     /// Passes one stimulus to the core. No other function does this. The recorder gets the input
     /// first, so that the recording contains an input that causes a panic. If the recording cannot
     /// be written, it pauses and the agent continues.
-    fn handle(&mut self, stimulus: Stimulus<'_>, outputs: &mut Vec<Output>) {
+    fn handle(&mut self, stimulus: Stimulus<'_>) {
         self.program.count_input(&stimulus);
         let input = Input {
             at: self.last_input_at,
@@ -448,22 +436,12 @@ impl<P: Parts> Driver<P> {
         {
             notice.log(&mut self.logger);
         }
-        self.node.handle_into(input, outputs);
-        self.after_input(outputs);
-    }
-
-    /// Measures and records the result of an input, and queues its notes.
-    #[cfg_attr(
-        not(feature = "record"),
-        expect(unused_variables, reason = "only for the recorder")
-    )]
-    fn after_input(&mut self, outputs: &[Output]) {
-        self.parts
-            .measure_core(&self.node, self.last_input_at, &self.clock);
-        self.notes.extend(self.node.notes().iter().cloned());
+        #[cfg(feature = "record")]
+        let earlier = self.outputs.len();
+        self.node.handle_into(input, &mut self.outputs);
         #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder {
-            recorder.outputs(&self.node, outputs);
+            recorder.outputs(&self.node, &self.outputs[earlier..]);
         }
     }
 
@@ -482,15 +460,14 @@ impl<P: Parts> Driver<P> {
         Some(suspended.saturating_sub(before))
     }
 
-    fn mix_entropy(&mut self, now: Time) {
-        self.entropy_at = now + ENTROPY_INTERVAL;
+    /// Returns bytes to mix into the nonces. If the system has none, mixing in zeros does no harm.
+    fn fresh_entropy(&mut self) -> [u8; 32] {
         let mut bytes = [0; 32];
-        match getrandom::fill(&mut bytes) {
-            Ok(()) => self.feed(now, Stimulus::Entropy { bytes }),
-            Err(error) => self
-                .logger
-                .warn(format_args!("agent: no fresh entropy: {error}")),
+        if let Err(error) = getrandom::fill(&mut bytes) {
+            self.logger
+                .warn(format_args!("agent: no fresh entropy: {error}"));
         }
+        bytes
     }
 
     /// Executes the control messages. Returns `Err` if the agent must exit without a shutdown.
@@ -510,10 +487,6 @@ impl<P: Parts> Driver<P> {
                     let command = *command;
                     let at = self.prepare_command();
                     self.feed(at, Stimulus::Command { id, command });
-                }
-                Some(Action::Request(id, request)) => {
-                    let at = self.prepare_command();
-                    self.feed_request(at, id, request);
                 }
                 Some(Action::Warn(warning)) => self.logger.warn(format_args!("{warning}")),
                 Some(Action::Leave) => {

@@ -65,8 +65,8 @@ impl<P: Parts> Driver<P> {
             recorder.interrupt();
         }
         let void = self.commands.take_tickets();
-        self.after_input(&outputs);
-        self.perform_all(outputs);
+        self.outputs.append(&mut outputs);
+        self.perform_all();
         self.call(now, |parts, context| parts.on_moved(context, &void));
         Ok(())
     }

@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use villein_core::{Config, ConfigError, JoinTarget, Level};
+use villein_core::error::ConfigError;
+use villein_core::{Config, JoinTarget, Level};
 
 use crate::driver::program::Feeds;
 #[cfg(feature = "record")]
@@ -17,11 +18,9 @@ use crate::os::sockets::GossipError;
 
 /// Start options of a driver.
 pub struct Options {
-    /// Configuration of the node. [`crate::driver::Driver::start`] sets `advertise` and
-    /// `sends_from_advertise` in it.
+    /// Configuration of the node. [`crate::driver::Driver::start`] sets `advertise`,
+    /// `sends_from_advertise` and `bind_port` in it.
     pub config: Config,
-    /// The settings of the node that are not in its `Config`.
-    pub node: villein_core::Options,
     /// Address for gossip. Port 0 lets the system choose. Both `0.0.0.0` and `::` listen on IPv4
     /// and IPv6.
     pub bind: SocketAddr,
@@ -60,7 +59,6 @@ impl Options {
     pub fn new(config: Config, bind: SocketAddr) -> Self {
         Self {
             config,
-            node: villein_core::Options::default(),
             bind,
             advertise: None,
             advertises_bound_port: false,

@@ -1,30 +1,33 @@
-//! Performs the outputs and notes of the core.
+//! Performs the outputs of the core.
 //!
 //! Packets, lookups and records go to the network, the resolver and the files. If one of them fails
 //! at once or has to wait, the core gets feedback after the remaining outputs. Events go to the
 //! program and to the parts. A reply goes to the part that has given the command, and otherwise to
 //! the program, which ignores ids that are not its own.
 //!
-//! A *note* is a report of the core that is not an `Output`, such as the progress of a run. The
-//! *program* embeds the agent (`program.rs`), and the *parts* are the daemon's components
+//! The *program* embeds the agent (`program.rs`), and the *parts* are the daemon's components
 //! (`parts.rs`).
 
+use villein_core::diagnosis::Cause;
+use villein_core::run::RunStep;
 use villein_core::{
-    Cause, Contact, Event, Log, Node, Note, Output, Persist, PersistError, PersistId, Reply,
-    Request, RequestId, ShutdownReason, Stimulus, Time,
+    Contact, Event, Log, Node, Output, Persist, PersistError, PersistId, Reply, Report, RequestId,
+    ShutdownReason, Stimulus, Time,
 };
 
+use crate::driver::Driver;
 use crate::driver::context::Asker;
-use crate::driver::parts::{Answer, Parts};
+use crate::driver::parts::Parts;
 use crate::driver::stage::{End, STOPS_WITHOUT_LEAVE, Stage};
-use crate::driver::{Driver, program};
 
 impl<P: Parts> Driver<P> {
     /// Performs one output of the core.
     pub(crate) fn perform(&mut self, output: Output) {
-        self.parts.measure_output(&output, self.last_input_at);
+        self.parts
+            .measure_output(&output, self.last_input_at, &self.clock);
         self.program.count_output(&output);
-        self.needs_housekeeping |= !matches!(output, Output::Datagram { .. });
+        self.needs_housekeeping |=
+            !matches!(output, Output::Datagram { .. } | Output::Measurement(_));
         let feedback = match output {
             Output::Datagram {
                 activity,
@@ -50,6 +53,21 @@ impl<P: Parts> Driver<P> {
                 let reason = failure_reason(&self.node, &log);
                 return self.logger.log_record(&log, reason);
             }
+            Output::Run { step, offer } => {
+                if step == RunStep::Confirmed {
+                    self.files.sync_now();
+                }
+                return self.call(self.last_input_at, |parts, context| {
+                    parts.on_run(context, step, &offer)
+                });
+            }
+            Output::Attempt { event, may_start } => return self.parts.on_attempt(event, may_start),
+            Output::DatagramFromNewPort { to, bytes } => {
+                let sent = self.network.send_from_new_port(to, &bytes);
+                sent.is_ok()
+                    .then_some(Stimulus::Report(Report::SentFromNewPort(to)))
+            }
+            Output::Measurement(_) => None,
         };
         // A datagram that has to wait sets a deadline, which only housekeeping finds.
         self.needs_housekeeping |= feedback.is_some();
@@ -98,61 +116,22 @@ impl<P: Parts> Driver<P> {
             // The core gets only the text of an error, and advises checking the disk. With the same
             // cause, this text replaces that advice.
             let text = format!("the snapshot cannot be written: {shortage}.");
-            self.request(
-                Asker::Nobody,
-                Request::Trouble(Cause::DiskError, Some(text)),
-            );
+            self.report(Report::Trouble(Cause::DiskError, Some(text)));
         }
     }
 
-    /// Logs a note of the core, and passes it on.
-    pub(crate) fn on_note(&mut self, note: Note) {
-        self.needs_housekeeping = true;
-        // Answers are not logged. The results of a run are, but they arrive as separate notes.
-        if let Some((id, is_last)) = note.answers() {
-            return self.on_answer(id, Answer::Note(note), is_last);
-        }
-        match note {
-            Note::SendFromNewPort(to, bytes) => {
-                if self.network.send_from_new_port(to, &bytes).is_ok() {
-                    self.request(Asker::Nobody, Request::SentFromNewPort(to));
-                }
-                return;
-            }
-            Note::Missed(missed) => self.program.on_missed(&missed),
-            Note::Contact(contact) => {
-                if let (Contact::CutOff, Some(own_address)) = (contact, &mut self.own_address) {
-                    own_address.on_cut_off(self.last_input_at);
-                }
-                self.program.on_contact(contact);
-            }
-            Note::RunConfirmed(_) => self.files.sync_now(),
-            Note::DeclaredFailed => self.program.on_declared_failed(),
-            _ => {}
-        }
-        self.logger.log(note.level(), format_args!("{note}"));
-        self.call(self.last_input_at, |parts, context| {
-            parts.on_note(context, &note)
-        });
-    }
-
-    /// Passes an answer to the part that has asked, or else to the program.
-    fn on_answer(&mut self, id: RequestId, answer: Answer, is_last: bool) {
+    /// Passes a reply to the part that has asked, or else to the program.
+    fn pass_on(&mut self, id: RequestId, reply: Reply) {
         let Some(asker) = self.commands.take_asker(id) else {
-            match answer {
-                Answer::Reply(reply) => self.program.on_reply(id, reply),
-                Answer::Note(Note::Run(_, update)) => {
-                    if let Some(request) = self.program.on_update(id, *update) {
-                        self.request(Asker::Nobody, request);
-                    }
-                }
-                Answer::Note(_) => {}
+            if let Some(report) = self.program.on_reply(id, reply) {
+                self.report(report);
             }
             return;
         };
+        let is_last = reply.is_last();
         if let Asker::Part(ticket) = &asker {
             self.call(self.last_input_at, |parts, context| {
-                parts.on_answer(context, ticket, answer)
+                parts.on_reply(context, ticket, reply)
             });
         }
         if !is_last {
@@ -168,6 +147,11 @@ impl<P: Parts> Driver<P> {
                 self.event_acted_on = self.event_acted_on.max(user.ltime);
             }
             Event::Query(_) if is_wanted() => self.files.sync_now(),
+            Event::Contact(Contact::CutOff) => {
+                if let Some(own_address) = &mut self.own_address {
+                    own_address.on_cut_off(self.last_input_at);
+                }
+            }
             _ => {}
         }
         self.program.on_event(event);
@@ -212,8 +196,7 @@ impl<P: Parts> Driver<P> {
             }
             _ => {}
         }
-        let is_last = program::is_last(&reply);
-        self.on_answer(id, Answer::Reply(reply), is_last);
+        self.pass_on(id, reply);
     }
 }
 

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Registry, Waker};
-use villein_core::{Event, Node, Note, Output, Persist, PersistId, Reply, Time};
+use villein_core::run::{RunOffer, RunStep};
+use villein_core::{Event, EventId, Node, Output, Persist, PersistId, Reply, Time};
 
 use crate::driver::context::Context;
 use crate::driver::options::StartError;
@@ -73,23 +74,32 @@ pub trait Parts {
     /// Handles an event of the cluster.
     fn on_event(&mut self, _context: &mut Context<'_, Self::Ticket>, _event: &Event) {}
 
-    /// Handles an answer to a part's command or request. A query or a run has several.
-    fn on_answer(
+    /// Handles a reply to a part's command. A query or a run has several.
+    fn on_reply(
         &mut self,
         _context: &mut Context<'_, Self::Ticket>,
         _ticket: &Self::Ticket,
-        _answer: Answer,
+        _reply: Reply,
     ) {
     }
 
-    /// Handles any other note of the core.
-    fn on_note(&mut self, _context: &mut Context<'_, Self::Ticket>, _note: &Note) {}
+    /// Handles the next step of a run on this host.
+    fn on_run(
+        &mut self,
+        _context: &mut Context<'_, Self::Ticket>,
+        _step: RunStep,
+        _offer: &RunOffer,
+    ) {
+    }
+
+    /// Tells whether the handlers of a missed event may start.
+    fn on_attempt(&mut self, _event: EventId, _may_start: bool) {}
 
     /// Handles a change of the node's own tags.
     fn on_tags(&mut self, _context: &mut Context<'_, Self::Ticket>) {}
 
     /// Handles the agent's move to another address. The commands with the `void` tickets get no
-    /// further answer.
+    /// further reply.
     fn on_moved(&mut self, _context: &mut Context<'_, Self::Ticket>, _void: &[Self::Ticket]) {}
 
     /// Lets one part do its work. Returns `None` if there is no part with this number.
@@ -129,26 +139,14 @@ pub trait Parts {
     /// Tells whether a record has been written.
     fn on_write_end(&mut self, _id: PersistId, _has_succeeded: bool) {}
 
-    /// Measures how the core has handled its last input.
-    fn measure_core(&mut self, _node: &Node, _at: Time, _clock: &Clock) {}
-
     /// Measures an output of the core.
-    fn measure_output(&mut self, _output: &Output, _at: Time) {}
+    fn measure_output(&mut self, _output: &Output, _at: Time, _clock: &Clock) {}
 
     /// Measures an arrival from the network.
     fn measure_arrival(&mut self, _arrival: &Arrival, _now: Time) {}
 
     /// Measures how long a record waited for the disk.
     fn measure_persisted(&mut self, _id: PersistId, _now: Time) {}
-}
-
-/// A reply or a note of the core for one requester.
-#[derive(Debug)]
-pub enum Answer {
-    /// The reply to a command, or to a request that acts like one.
-    Reply(Reply),
-    /// A note for which `Note::answers` names the request.
-    Note(Note),
 }
 
 /// The result of a part's turn.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use villein_core::{
-    Command, Contact, Event, Missed, Node, Output, Reply, Request, RequestId, RunUpdate, Stimulus,
-    StreamAction, StreamEvent, Time,
+    Command, Event, Node, Output, Reply, Report, RequestId, Stimulus, StreamAction, StreamEvent,
+    Time,
 };
 
 use crate::driver::controls::{
@@ -25,21 +25,11 @@ pub trait Feeds: Send {
 
     /// Passes on an event of the cluster.
     fn on_event(&self, event: &Event, controls: &Controls);
-
-    /// Tells them that user events were lost.
-    fn on_missed(&self, missed: &Missed);
-
-    /// Tells them that the contact with the cluster has changed.
-    fn on_contact(&self, contact: Contact);
-
-    /// Tells them that other members had declared this one failed.
-    fn on_declared_failed(&self);
 }
 
 /// Something that the driver has to do for the program.
 pub(crate) enum Action {
     Command(RequestId, Box<Command>),
-    Request(RequestId, Request),
     Warn(String),
     /// Leave the cluster, then stop. This comes at most once.
     Leave,
@@ -97,7 +87,7 @@ impl Program {
             Control::Run(run, on_update) => {
                 let id = self.new_id();
                 self.waiters.insert(id, Waiter::Run(on_update));
-                Some(Action::Request(id, Request::Run(run)))
+                Some(Action::Command(id, Box::new(Command::Run(run))))
             }
             Control::Inspect(inspect) => {
                 inspect(node, self.counters);
@@ -130,59 +120,31 @@ impl Program {
         ))
     }
 
-    pub(crate) fn on_reply(&mut self, id: RequestId, reply: Reply) {
-        let is_last = is_last(&reply);
-        if let Some(Waiter::Command(on_reply)) = self.waiters.get_mut(&id) {
-            on_reply(reply);
+    /// Passes on a reply. Returns a report that ends a run if nobody reads its results.
+    pub(crate) fn on_reply(&mut self, id: RequestId, reply: Reply) -> Option<Report> {
+        let is_last = reply.is_last();
+        let mut is_abandoned = false;
+        match (self.waiters.get_mut(&id)?, reply) {
+            (Waiter::Run(on_update), Reply::Run(update)) => is_abandoned = !on_update(update),
+            (Waiter::Run(_), _) => {}
+            (Waiter::Command(on_reply), reply) => on_reply(reply),
         }
-        if is_last {
-            self.waiters.remove(&id);
-        }
-    }
-
-    /// Passes on the progress of a run. Returns a request that ends it if nobody reads its results.
-    pub(crate) fn on_update(&mut self, id: RequestId, update: RunUpdate) -> Option<Request> {
-        let Some(Waiter::Run(on_update)) = self.waiters.get_mut(&id) else {
-            return None;
-        };
-        let is_last = update.is_last();
-        let is_abandoned = !on_update(update);
         if is_last || is_abandoned {
             self.waiters.remove(&id);
         }
-        if is_abandoned {
-            Some(Request::EndRun(id))
-        } else {
-            None
-        }
+        is_abandoned.then_some(Report::Abandon(id))
     }
 
     pub(crate) fn wants(&self, event: &Event) -> bool {
         self.feeds.as_ref().is_some_and(|feeds| feeds.wants(event))
     }
 
-    pub(crate) fn on_event(&self, event: &Event) {
+    pub(crate) fn on_event(&mut self, event: &Event) {
+        if let Event::Missed(missed) = event {
+            self.counters.missed_events = self.counters.missed_events.saturating_add(missed.count);
+        }
         if let Some(feeds) = &self.feeds {
             feeds.on_event(event, &self.controls);
-        }
-    }
-
-    pub(crate) fn on_missed(&mut self, missed: &Missed) {
-        self.counters.missed_events = self.counters.missed_events.saturating_add(missed.count);
-        if let Some(feeds) = &self.feeds {
-            feeds.on_missed(missed);
-        }
-    }
-
-    pub(crate) fn on_contact(&self, contact: Contact) {
-        if let Some(feeds) = &self.feeds {
-            feeds.on_contact(contact);
-        }
-    }
-
-    pub(crate) fn on_declared_failed(&self) {
-        if let Some(feeds) = &self.feeds {
-            feeds.on_declared_failed();
         }
     }
 
@@ -245,12 +207,4 @@ impl Drop for Program {
     fn drop(&mut self) {
         self.controls.close();
     }
-}
-
-/// Returns `true` unless more replies follow, which happens only for queries.
-pub(super) const fn is_last(reply: &Reply) -> bool {
-    !matches!(
-        reply,
-        Reply::QueryStarted | Reply::QueryAck { .. } | Reply::QueryResponse { .. }
-    )
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use mio::Events;
 use villein_core::internal::go::duration::GoDuration;
-use villein_core::{Command, Contact, Request, Time};
+use villein_core::{Command, Contact, Report, Time};
 
 use crate::driver::Driver;
 use crate::driver::context::Asker;
@@ -101,7 +101,7 @@ impl<P: Parts> Driver<P> {
             }
         }
         if must_hurry {
-            self.request(Asker::Nobody, Request::HurryLeave);
+            self.report(Report::Hurry);
         }
         let is_late = self.stop_limit.is_some_and(|it| it.stop_at <= now);
         if let Stage::Leaving(deadline) = &mut self.stage
@@ -145,7 +145,7 @@ impl<P: Parts> Driver<P> {
             self.drain_until = Some(stop_at.min(self.now() + EVENTS_END_MAX));
             // The next housekeeping makes the loop wake up at the new deadline.
             self.housekeeping_at = Time::ZERO;
-            self.request(Asker::Nobody, Request::DrainEvents);
+            self.report(Report::DrainEvents);
         }
         self.node.is_sending_events() && self.drain_until.is_some_and(|until| self.now() < until)
     }

@@ -20,7 +20,7 @@ use std::mem;
 use std::time::Duration;
 
 use mio::Events;
-use villein_core::{Backlog, RequestId, Stimulus, Time};
+use villein_core::{Backlog, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
@@ -96,7 +96,7 @@ impl<P: Parts> Driver<P> {
                     later.push((from, buffer[..len].to_vec()));
                     postponed_bytes += len;
                     if let Some(answers) = postponed.answers {
-                        self.feed_request(self.node.before_timers(now), RequestId(0), answers);
+                        self.feed(self.node.before_timers(now), Stimulus::Report(answers));
                     }
                 } else {
                     self.feed(self.node.before_timers(now), stimulus);

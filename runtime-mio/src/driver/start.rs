@@ -13,7 +13,6 @@ use mio::{Poll, Waker};
 use villein_core::internal::limits;
 use villein_core::{GossipAddr, Key, Level, Node, Saved, Seed, Time};
 
-use crate::driver::Driver;
 use crate::driver::context::Commands;
 use crate::driver::controls::Backend;
 use crate::driver::options::{Options, StartError};
@@ -21,6 +20,7 @@ use crate::driver::own_address::{Origin, OwnAddress, Watch};
 use crate::driver::parts::{Parts, Setup, Startup};
 use crate::driver::program::Program;
 use crate::driver::stage::{STARTING, Stage};
+use crate::driver::{Driver, ENTROPY_INTERVAL};
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
 use crate::files::{Files, KeptFile};
@@ -77,8 +77,8 @@ impl<P: Parts> Driver<P> {
             snapshot,
             ..Saved::default()
         };
-        let node = Node::with_options(options.config, &options.node, random_seed()?, now, saved)
-            .map_err(StartError::Config)?;
+        let node =
+            Node::new(options.config, random_seed()?, now, saved).map_err(StartError::Config)?;
         #[cfg(feature = "record")]
         let recorder = options
             .record
@@ -111,10 +111,10 @@ impl<P: Parts> Driver<P> {
             commands: Commands::new(),
             feedback: VecDeque::new(),
             outputs: Vec::new(),
-            notes: VecDeque::new(),
+            batch: Vec::new(),
             is_performing: false,
             buffer: vec![0; BUFFER_BYTES].into(),
-            entropy_at: now,
+            entropy_at: now + ENTROPY_INTERVAL,
             suspended: clock.suspended(now),
             pauses: PauseDetector::default(),
             own_address: watch.map(|watch| OwnAddress::new(watch, hints, now, Arc::clone(&waker))),
@@ -147,7 +147,7 @@ fn complete_config(options: &mut Options) -> Result<(), StartError> {
     }
     config.trace = options.log_level == Level::Trace;
     // A port that the system has chosen says nothing about the ports of other agents.
-    options.node.bind_port = Some(options.bind.port()).filter(|&port| port != 0);
+    config.bind_port = Some(options.bind.port()).filter(|&port| port != 0);
     Ok(())
 }
 

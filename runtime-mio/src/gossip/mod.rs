@@ -30,9 +30,8 @@ use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Registry, Token};
-use villein_core::{
-    Activity, Cause, Level, Request, Stimulus, StreamAction, StreamEvent, StreamId, Time,
-};
+use villein_core::diagnosis::Cause;
+use villein_core::{Activity, Level, Report, Stimulus, StreamAction, StreamEvent, StreamId, Time};
 
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;
@@ -238,7 +237,7 @@ impl Network {
 
     /// Logs why datagrams could not be sent or connections accepted or opened, and how many streams were
     /// closed because peers did not read. Returns what the core should know of the former.
-    pub(crate) fn log_problems(&mut self, now: Time, logger: &mut Logger) -> Vec<Request> {
+    pub(crate) fn log_problems(&mut self, now: Time, logger: &mut Logger) -> Vec<Report> {
         self.udp.log_refusals(now, logger);
         let mut problems = Vec::new();
         if let Some(error) = self.accept_error.take() {
@@ -249,7 +248,7 @@ impl Network {
                 "connections cannot be accepted: {}. Check LimitNOFILE or 'ulimit -n'.",
                 os_error(&error)
             );
-            problems.push(Request::Trouble(Cause::CannotAccept, Some(text)));
+            problems.push(Report::Trouble(Cause::CannotAccept, Some(text)));
         }
         if let Some(shortage) = self.streams.shortage.take() {
             let effect = "connections cannot be opened";
@@ -267,7 +266,7 @@ impl Network {
             *shed = 0;
         }
         for (to, error) in self.udp.refusals.take_unreported(now) {
-            problems.push(Request::SendError(to, error));
+            problems.push(Report::SendError(to, error));
         }
         problems
     }
@@ -333,9 +332,12 @@ impl Network {
     }
 
     /// Returns what the core should know of the uploads that have progressed.
-    pub(crate) fn take_progress(&mut self) -> impl Iterator<Item = Request> + use<> {
+    pub(crate) fn take_progress(&mut self) -> impl Iterator<Item = Stimulus<'static>> + use<> {
         let sent = std::mem::take(&mut self.streams.sent).into_iter();
-        sent.map(|(id, bytes)| Request::StreamSent(id, bytes))
+        sent.map(|(id, bytes)| Stimulus::Stream {
+            id,
+            event: StreamEvent::Sent(bytes),
+        })
     }
 
     /// Closes finished streams whose peers have stopped reading. Others get the deadline `next`.

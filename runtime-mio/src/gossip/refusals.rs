@@ -9,8 +9,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::diagnosis::SendError;
 use villein_core::internal::limits::PANEL_MAX;
-use villein_core::{Activity, SendError, Time};
+use villein_core::{Activity, Time};
 
 use crate::log::Logger;
 use crate::os::errors::os_error;

@@ -8,7 +8,8 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-use villein_core::{Cause, Request};
+use villein_core::Report;
+use villein_core::diagnosis::Cause;
 
 use crate::os::errors::os_error;
 use crate::os::{sockets, sys};
@@ -76,8 +77,8 @@ impl Shortage {
     }
 
     /// Returns the request that makes `serf health` and `serf why` name this shortage and its `effect`.
-    pub fn report(&self, effect: &str) -> Request {
-        Request::Trouble(Cause::Shortage, Some(format!("{effect}: {self}.")))
+    pub fn report(&self, effect: &str) -> Report {
+        Report::Trouble(Cause::Shortage, Some(format!("{effect}: {self}.")))
     }
 }
 

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use villein_core::internal::escape::{Breaks, LogText};
 use villein_core::internal::log::WithReason;
 use villein_core::{
-    Backlog, Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request,
-    RequestId, Stimulus, Time,
+    Backlog, Command, Event, Input, Level, Log, Node, Output, Persist, Reply, RequestId, Stimulus,
+    Time,
 };
 
 use crate::agent::LogLevel;
@@ -141,7 +141,7 @@ impl Process {
             };
             later.push(stimulus);
             if let Some(answers) = postponed.answers {
-                self.request(env, at, OWN, answers);
+                self.feed(env, at, Stimulus::Report(answers));
             }
         }
         self.feed(env, env.now, Stimulus::Tick);
@@ -213,14 +213,13 @@ impl Process {
     }
 
     fn node_deadline(&self) -> Time {
-        self.node.next_deadline().map_or(Time::MAX, |it| it.at)
+        self.node.next_deadline().unwrap_or(Time::MAX)
     }
 
     fn act(&mut self, env: &mut Env, action: Action) {
         let host = env.network.hosts.name(self.host);
         match action {
             Action::Command(id, command) => self.command(env, id, *command),
-            Action::Request(id, request) => self.request(env, env.now, id, request),
             Action::Warn(warning) => self.log(env, Level::Warn, warning),
             Action::Leave => {
                 env.timeline.step(env.now, format!("leave {host}"));
@@ -238,12 +237,6 @@ impl Process {
         self.feed(env, env.now, Stimulus::Command { id, command });
     }
 
-    fn request(&mut self, env: &mut Env, at: Time, id: RequestId, request: Request) {
-        self.last_input_at = self.last_input_at.max(at);
-        let outputs = self.node.request(self.last_input_at, id, request);
-        self.perform_all(env, outputs);
-    }
-
     fn feed(&mut self, env: &mut Env, at: Time, stimulus: Stimulus<'_>) {
         self.last_input_at = self.last_input_at.max(at);
         self.program.count_input(&stimulus);
@@ -255,10 +248,8 @@ impl Process {
     }
 
     fn perform_all(&mut self, env: &mut Env, mut outputs: Vec<Output>) {
-        let mut notes = Vec::new();
         let mut answers = VecDeque::new();
         loop {
-            notes.extend_from_slice(self.node.notes());
             for output in mem::take(&mut outputs) {
                 answers.extend(self.perform(env, output));
             }
@@ -269,9 +260,6 @@ impl Process {
                 at: self.last_input_at,
                 stimulus,
             });
-        }
-        for note in notes {
-            self.on_note(env, note);
         }
     }
 
@@ -299,9 +287,14 @@ impl Process {
                     self.stage = Stage::Stopped;
                 }
                 env.has_program_output = true;
-                self.program.on_reply(id, *reply);
+                return self.program.on_reply(id, *reply).map(Stimulus::Report);
             }
             Output::Log(record) => self.log_record(env, &record),
+            // A program has no handlers and no metrics, and this network has no stateful firewall.
+            Output::Run { .. }
+            | Output::Attempt { .. }
+            | Output::Measurement(_)
+            | Output::DatagramFromNewPort { .. } => {}
         }
         None
     }
@@ -338,24 +331,12 @@ impl Process {
                     .step(env.now, format!("{host}: stops, because its name is taken"));
                 self.stage = Stage::Stopped;
             }
-            Event::User(_) | Event::Query(_) => {}
-        }
-    }
-
-    fn on_note(&mut self, env: &mut Env, note: Note) {
-        env.has_program_output = true;
-        self.log(env, note.level(), &note);
-        match note {
-            Note::Missed(missed) => self.program.on_missed(&missed),
-            Note::Contact(contact) => self.program.on_contact(contact),
-            Note::DeclaredFailed => self.program.on_declared_failed(),
-            Note::Run(id, update) => {
-                if let Some(request) = self.program.on_update(id, *update) {
-                    // The current time would fire the timers between two waiting packets.
-                    self.request(env, self.last_input_at, OWN, request);
-                }
-            }
-            _ => {}
+            Event::User(_)
+            | Event::Query(_)
+            | Event::Missed(_)
+            | Event::Contact(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => {}
         }
     }
 

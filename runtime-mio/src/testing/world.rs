@@ -59,10 +59,10 @@ impl World {
     ) -> Result<Agent, Error> {
         let known = self.env.network.hosts.find(name);
         let addrs = self.env.network.hosts.plan(name, &builder)?;
-        let (mut config, mut options) = builder.config(addrs.advertised)?;
+        let mut config = builder.config(addrs.advertised)?;
         config.simulation = true;
         config.sends_from_advertise = addrs.public == addrs.advertised;
-        options.bind_port = Some(addrs.bind_port).filter(|&port| port != 0);
+        config.bind_port = Some(addrs.bind_port).filter(|&port| port != 0);
         let mut saved = Saved::default();
         if let Some(host) = known
             && let Some(path) = &builder.snapshot
@@ -71,7 +71,7 @@ impl World {
             saved.snapshot = Some(file.as_slice().into());
         }
         let seed = Seed::simulated(self.env.network.draw_seed());
-        let node = Node::with_options(config, &options, seed, self.env.now, saved)
+        let node = Node::new(config, seed, self.env.now, saved)
             .map_err(|error| Error::Start(error.to_string()))?;
 
         if let Some(host) = known {

@@ -18,8 +18,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::diagnosis::Stats;
 use villein_core::internal::limits;
-use villein_core::{MemberEventKind, MemberView, Name, Stats, Status, Time};
+use villein_core::{MemberEventKind, MemberView, Name, Status, Time};
 
 use super::{Broken, Checkers, Process, broken, is_invented, require};
 use crate::scenario::HostId;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use villein_core::diagnosis::{Coordinate, Stats};
 use villein_core::internal::forget_after;
-use villein_core::{Coordinate, LamportTime, MemberView, Name, Reply, Stats, Status, Tags, Time};
+use villein_core::{LamportTime, MemberView, Name, Reply, Status, Tags, Time};
 
 use super::{Broken, Checkers, require};
 use crate::scenario::HostId;

@@ -1,7 +1,7 @@
 //! Rules for what a process passes to its operator: replies, user events and queries.
 //!
-//! Each command has exactly one reply, except for a query, which has a start, at most one ack and
-//! one response per member, and an end. A process delivers each user event and query once.
+//! Each command has exactly one last reply. Before that, a query has a start, and at most one ack and
+//! one response per member. A process delivers each user event and query once.
 
 use std::collections::BTreeSet;
 
@@ -78,6 +78,9 @@ impl Checkers {
                 commands.remove(&id);
                 require(is_running_query, "a query ends after its beginning", seen)
             }
+            Reply::EventHeld | Reply::Run(_) if !reply.is_last() => {
+                require(!is_running_query, ONE_REPLY, seen)
+            }
             Reply::Joined { .. }
             | Reply::Left
             | Reply::Rejoined
@@ -86,7 +89,10 @@ impl Checkers {
             | Reply::Responded
             | Reply::TagsSet
             | Reply::Keys(_)
-            | Reply::QueryEnded
+            | Reply::EventHeld
+            | Reply::Run(_)
+            | Reply::Pinged(_)
+            | Reply::ReleasesFound
             | Reply::Stopping
             | Reply::Why(_)
             | Reply::Failed(_) => {

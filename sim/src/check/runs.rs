@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use villein_core::internal::phrases::NotAlive;
-use villein_core::{Name, Run, RunId, RunResult, RunStatus, Time};
+use villein_core::run::{Run, RunId, RunResult, RunStatus};
+use villein_core::{Name, Time};
 
 use super::{Broken, broken, require};
 
@@ -245,7 +246,7 @@ mod tests {
         let a = Name::from("a");
         let b = Name::from("b");
         let mut run = Run::new("deploy");
-        run.batch = Some(villein_core::Amount::Count(1));
+        run.batch = Some(villein_core::run::Amount::Count(1));
         change(&mut run);
         rules.selected(ID, &[a.clone(), b.clone()], 2, &run, Time::ZERO);
         (rules, a, b)

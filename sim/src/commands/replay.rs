@@ -11,7 +11,6 @@ use villein_core::internal::record::EXTENSION;
 use villein_core::internal::time::nanos;
 use villein_core::{Node, Time};
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
-use villein_sim::replay::listing::{Line, list};
 use villein_sim::replay::{Difference, End, Plan, Replayed, Segment, replay, segments};
 use villein_sim::{Seconds, printable, report};
 
@@ -22,8 +21,7 @@ use crate::Format;
 /// Replay recordings of `serf agent -record`, and show their faults and reports.
 ///
 /// The recordings of several agents are one incident. Each replay also compares its outputs with the
-/// recorded ones. For a recording of another release it lists the inputs instead, because only the
-/// sim of that release can reproduce the outputs, or write a report or scenario.
+/// recorded ones. A recording of another release needs the sim of that release.
 ///
 /// Exit codes: 0 all outputs are equal; 1 an output differs; 2 wrong usage, a damaged recording, or
 /// only recordings of other builds; 101 the core panicked.
@@ -89,14 +87,10 @@ impl Replay {
         progress.finish();
         let (processes, skipped) = processes.map_err(|error| error.to_string())?;
         if let Some(other_build) = skipped.first().filter(|_| processes.is_empty()) {
-            list(&segments, self.until, |line| self.print_listed(&line))
-                .map_err(|error| error.to_string())?;
             return Err(other_build.to_string());
         }
         for process in skipped {
-            console::complain_line(format!(
-                "skipped   {process}. Pass its segments alone to list their inputs"
-            ));
+            console::complain_line(format!("skipped   {process}"));
         }
         let incident = Incident::new(&processes, self.from, self.to)?;
         let is_asked = self.paths.len() > 1 || self.from.or(self.to).is_some();
@@ -121,36 +115,6 @@ impl Replay {
             .map(|process| exit_code(&process.end))
             .max();
         Ok(ExitCode::from(worst.unwrap_or_default()))
-    }
-
-    fn print_listed(&self, line: &Line<'_>) {
-        let (text, json) = match line {
-            Line::Process {
-                name,
-                build,
-                started,
-            } => (
-                format!(
-                    "node      {}, recorded by villein {}\nstarted   {} (Unix time)",
-                    printable(name.as_deref().unwrap_or("unknown")),
-                    printable(build),
-                    Seconds::at(*started)
-                ),
-                json!({ "kind": "listing", "node": name, "build": build, "started_unix_ns": started.as_nanos() }),
-            ),
-            Line::Segment(path) => (
-                format!("segment   {}", path.display()),
-                json!({ "kind": "listed-segment", "path": path.to_string_lossy() }),
-            ),
-            Line::Input(since, input) => (
-                format!("{:>9} {}", Seconds(*since).to_string(), short(input)),
-                json!({ "kind": "input", "t_ns": nanos(*since), "stimulus": input }),
-            ),
-        };
-        console::print(&match self.format {
-            Format::Text => format!("{text}\n"),
-            Format::Json => format!("{json}\n"),
-        });
     }
 
     /// Writes the page and the scenario, if they are requested.

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
-use villein_core::{Finding, JoinError, KeyOutcome, Name, Reply};
+use villein_core::diagnosis::Finding;
+use villein_core::error::JoinError;
+use villein_core::{KeyOutcome, Name, Reply};
 
 use crate::describe::words::{
     answer, counted, key_name, key_outcome, name_list, sorted_names, value,

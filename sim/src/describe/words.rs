@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use villein_core::diagnosis::Finding;
 use villein_core::internal::escape::{Breaks, LogText};
 use villein_core::internal::ranges;
+use villein_core::run::Run;
 use villein_core::{
-    Command, Filter, Finding, JoinTarget, KeyOutcome, MemberEventKind, Reply, Run, ShutdownReason,
-    Tags,
+    Command, Filter, JoinTarget, KeyOutcome, MemberEventKind, Reply, ShutdownReason, Tags,
 };
 
 use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Rotate, Scenario, Verb, host_at};
@@ -91,7 +92,11 @@ pub(crate) fn answer(reply: &Reply) -> String {
         | Reply::QueryStarted
         | Reply::Responded
         | Reply::QueryDone
-        | Reply::QueryEnded => "done".to_owned(),
+        | Reply::ReleasesFound => "done".to_owned(),
+        Reply::EventHeld => "waits for the join".to_owned(),
+        Reply::Run(update) if update.is_last() => "the run is over".to_owned(),
+        Reply::Run(_) => "the run goes on".to_owned(),
+        Reply::Pinged(answered) => format!("{} members answered", answered.len()),
         Reply::TagsSet => "set".to_owned(),
         Reply::QueryAck { from } => format!("an ack of {from}"),
         Reply::QueryResponse { from, payload } => {

@@ -3,10 +3,9 @@
 //!
 //! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
+use villein_core::error::CommandError;
 use villein_core::internal::wire::tags;
-use villein_core::{
-    Command, CommandError, KeyOutcome, LamportTime, Persist, Reply, RequestId, Tags, UserEvent,
-};
+use villein_core::{Command, KeyOutcome, LamportTime, Persist, Reply, RequestId, Tags, UserEvent};
 
 use super::io::Timer;
 use super::joins::{Motive, Parts};
@@ -87,7 +86,12 @@ impl Model {
                 }
                 None => return Ok(Some(Reply::Stopping)),
             },
-            Command::Rejoin | Command::EndQuery(_) | Command::Why(_) => {
+            Command::Rejoin
+            | Command::Why(_)
+            | Command::JoinDiscovered(_)
+            | Command::Run(_)
+            | Command::Ping(_)
+            | Command::FindReleases(_) => {
                 return Err(CommandError::Unsupported);
             }
         }

@@ -8,8 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use villein_core::error::CommandError;
 use villein_core::internal::wire::{EventsAt, Fired, SerfMessage, SerfState, memberlist};
-use villein_core::{CommandError, Event, LamportTime, UserEvent};
+use villein_core::{Event, LamportTime, UserEvent};
 
 use super::io::{Io, Lamport};
 

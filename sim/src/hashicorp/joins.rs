@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use villein_core::error::{ExchangeError, JoinError};
 use villein_core::{
-    Event, ExchangeError, Host, JoinError, JoinTarget, Log, Output, Reply, RequestId, ResolveError,
-    ResolveId, ShutdownReason, Status,
+    Event, Host, JoinTarget, Log, Output, Reply, RequestId, ResolveError, ResolveId,
+    ShutdownReason, Status,
 };
 
 use super::io::{Io, Timer};

@@ -28,13 +28,15 @@ mod views;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::diagnosis::{Encoding, SwimState};
+use villein_core::error::{CommandError, ExchangeError, WireError};
 use villein_core::internal::scale::push_pull_interval;
 use villein_core::internal::wire::{
     Alive, Budget, Fired, Incoming, Message, PushPull, SerfMessage, SerfState, StreamMessage,
 };
 use villein_core::{
-    Activity, CommandError, Config, Encoding, ExchangeError, Input, JoinTarget, Log, Output,
-    PersistId, Question, Reply, RequestId, Saved, Stimulus, StreamId, SwimState, Time, WireError,
+    Activity, Config, Input, JoinTarget, Log, Output, PersistId, Question, Reply, RequestId, Saved,
+    Stimulus, StreamId, Time,
 };
 
 use self::coalesce::Coalescer;

@@ -10,9 +10,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use villein_core::diagnosis::{Coordinate, SwimState};
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::{Ack, Alive, IndirectPing, Message, Ping, ReplyTo};
-use villein_core::{Activity, Coordinate, Log, Name, SwimState, Time};
+use villein_core::{Activity, Log, Name, Time};
 
 use super::io::{Io, Timer, encoded};
 use super::streams::{Role, Streams};

@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use villein_core::error::CommandError;
 use villein_core::internal::go_regex::GoRegex;
 use villein_core::internal::scale::ceil_log10;
 use villein_core::internal::wire::{
     Message, Query, QueryResponse, Relay, SerfMessage, memberlist, tags,
 };
 use villein_core::{
-    Activity, CommandError, Event, Filter, GossipAddr, KeyOutcome, LamportTime, Name, QueryEvent,
-    QueryId, QueryKey, Question, Reply, RequestId, Status, Tags, Time,
+    Activity, Event, Filter, GossipAddr, KeyOutcome, LamportTime, Name, QueryEvent, QueryId,
+    QueryKey, Question, Reply, RequestId, Status, Tags, Time,
 };
 
 use super::events::Recent;

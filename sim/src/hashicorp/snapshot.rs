@@ -61,7 +61,7 @@ impl Snapshot {
             },
             Event::User(event) => Line::EventClock(event.ltime),
             Event::Query(query) => Line::QueryClock(query.key.ltime),
-            Event::Shutdown(_) => return,
+            _ => return,
         };
         self.append(io, &line);
     }

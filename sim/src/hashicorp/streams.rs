@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use villein_core::diagnosis::Encoding;
+use villein_core::error::{ExchangeError, WireError};
 use villein_core::internal::wire::memberlist::{Progress, seal_stream};
 use villein_core::internal::wire::{Pieces, Ping, StreamMessage, open_stream, stream_encoding};
-use villein_core::{
-    Activity, Encoding, ExchangeError, Log, Output, StreamAction, StreamError, StreamEvent,
-    StreamId, Time, WireError,
-};
+use villein_core::{Activity, Log, Output, StreamAction, StreamError, StreamEvent, StreamId, Time};
 
 use super::io::{Io, Timer};
 
@@ -118,7 +117,7 @@ impl Streams {
         let to = stream.peer;
         let is_open = stream.is_open;
         let result = match event {
-            StreamEvent::Accepted { .. } => return None,
+            StreamEvent::Accepted { .. } | StreamEvent::Sent(_) => return None,
             StreamEvent::Connected => {
                 stream.is_open = true;
                 if !matches!(stream.role, Role::Ping(_)) {

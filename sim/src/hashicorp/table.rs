@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::diagnosis::SwimState;
 use villein_core::internal::log::Accusation;
 use villein_core::internal::scale::{suspicion_min, suspicion_timeout};
 use villein_core::internal::wire::{Accused, Alive, Message, NodeState};
-use villein_core::{GossipAddr, Incarnation, Log, Meta, Name, SwimState, Time};
+use villein_core::{GossipAddr, Incarnation, Log, Meta, Name, Time};
 
 use super::io::{Io, Timer, encoded};
 use super::queue::{Lane, Wait};

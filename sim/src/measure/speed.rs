@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde_json::json;
-use villein_core::SwimConfig;
+use villein_core::config::SwimConfig;
 use villein_core::internal::scale::push_pull_interval;
 
 use crate::scenario::{Scenario, ScenarioError};

@@ -12,12 +12,11 @@ use std::time::Duration;
 use villein::internal::limits::SEGMENT_BYTES_MAX;
 use villein::internal::os::bounded;
 use villein_core::internal::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
-use villein_core::{Config, Event, Input, Node, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{Config, Event, Input, Node, Output, Time};
 
 use crate::results::digest::Digest;
 
 pub mod incident;
-pub mod listing;
 mod observations;
 mod words;
 
@@ -342,7 +341,7 @@ impl Replayed {
         let mut last: Option<Last<'_>> = None;
         while !self.is_over {
             let entry = reader.entry().map_err(|error| refused(path, error))?;
-            let (hash, at, given) = match entry {
+            let (hash, at, input) = match entry {
                 None => return Ok(()),
                 Some(Entry::Cut) => {
                     self.end = End::Cut;
@@ -352,15 +351,7 @@ impl Replayed {
                     self.check(path, hash, last.as_ref());
                     continue;
                 }
-                Some(Entry::Input { hash, at, stimulus }) => {
-                    (hash, at, Given::Input(Input { at, stimulus }))
-                }
-                Some(Entry::Request {
-                    hash,
-                    at,
-                    id,
-                    request,
-                }) => (hash, at, Given::Request(at, id, request)),
+                Some(Entry::Input { hash, at, stimulus }) => (hash, at, Input { at, stimulus }),
             };
             self.check(path, hash, last.as_ref());
             let begun = self.span.map_or(at, |span| span.first);
@@ -370,7 +361,7 @@ impl Replayed {
                     first: begun,
                     last: at,
                 });
-                last = self.input(path, given);
+                last = self.input(path, input);
             }
         }
         Ok(())
@@ -396,7 +387,7 @@ impl Replayed {
     }
 
     /// Passes an input to the node. Returns `None` if the core panicked.
-    fn input<'a>(&mut self, path: &Path, input: Given<'a>) -> Option<Last<'a>> {
+    fn input<'a>(&mut self, path: &Path, input: Input<'a>) -> Option<Last<'a>> {
         let number = self.segments.last_mut().map_or(0, |segment| {
             segment.inputs += 1;
             segment.inputs
@@ -408,22 +399,17 @@ impl Replayed {
         };
         // The observations use the core's decoder, too.
         let observed = catch_unwind(AssertUnwindSafe(|| {
-            self.observations.input(&self.node, &input.as_input())
+            self.observations.input(&self.node, &input)
         }));
         let Some(outputs) = observed.ok().and_then(|()| handle(&mut self.node, &input)) else {
             self.ends(End::Panicked(Box::new(last.difference(path, &[]))));
             return None;
         };
-        self.observations
-            .outputs(&self.node, input.as_input().at, &outputs);
+        self.observations.outputs(&self.node, input.at, &outputs);
         last.outputs = outputs;
         for output in &last.outputs {
             self.hash.output(output);
             self.whole.output(output);
-        }
-        for note in self.node.notes() {
-            self.hash.note(note);
-            self.whole.note(note);
         }
         self.recorded_events += member_events(&last.outputs);
         if let Some(changed) = &mut self.changed {
@@ -442,39 +428,17 @@ impl Replayed {
 
 /// Passes an input to a node. Returns `None` if the core panics. The node must not be used again
 /// then.
-fn handle(node: &mut Node, input: &Given<'_>) -> Option<Vec<Output>> {
-    let handle = || match input.clone() {
-        Given::Input(input) => node.handle(input),
-        Given::Request(at, id, request) => node.request(at, id, request),
-    };
-    catch_unwind(AssertUnwindSafe(handle)).ok()
-}
-
-/// A recorded input of either kind.
-#[derive(Clone)]
-enum Given<'a> {
-    Input(Input<'a>),
-    Request(Time, RequestId, Request),
-}
-
-impl<'a> Given<'a> {
-    /// Returns the input. For the story of an incident, a request is only a moment in time.
-    fn as_input(&self) -> Input<'a> {
-        match *self {
-            Self::Input(ref input) => input.clone(),
-            Self::Request(at, ..) => Input {
-                at,
-                stimulus: Stimulus::Tick,
-            },
-        }
-    }
+fn handle(node: &mut Node, input: &Input<'_>) -> Option<Vec<Output>> {
+    let mut outputs = catch_unwind(AssertUnwindSafe(|| node.handle(input.clone()))).ok()?;
+    outputs.retain(|it| !matches!(it, Output::Measurement(_)));
+    Some(outputs)
 }
 
 /// The last input and its outputs. They are only formatted if there is a difference.
 struct Last<'a> {
     /// Number of the input in its segment.
     number: u64,
-    input: Given<'a>,
+    input: Input<'a>,
     outputs: Vec<Output>,
 }
 
@@ -484,11 +448,8 @@ impl Last<'_> {
         Difference {
             path: path.to_owned(),
             input: self.number,
-            at: self.input.as_input().at,
-            stimulus: match &self.input {
-                Given::Input(input) => words::stimulus(&input.stimulus),
-                Given::Request(.., request) => words::request(request),
-            },
+            at: self.input.at,
+            stimulus: words::stimulus(&self.input.stimulus),
             outputs: [words(&self.outputs), words(other)],
             hashes: None,
         }
@@ -499,7 +460,7 @@ fn member_events(outputs: &[Output]) -> u64 {
     let members = outputs.iter().map(|output| match output {
         Output::Event(event) => match &**event {
             Event::Members { members, .. } => members.len() as u64,
-            Event::User(_) | Event::Query(_) | Event::Shutdown(_) => 0,
+            _ => 0,
         },
         _ => 0,
     });
@@ -508,7 +469,10 @@ fn member_events(outputs: &[Output]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::{Command, GossipAddr, JoinTarget, Name, Profile, Saved, Seed, StreamEvent};
+    use villein_core::{
+        Command, GossipAddr, JoinTarget, Name, Profile, RequestId, Saved, Seed, Stimulus,
+        StreamEvent,
+    };
 
     use super::*;
 
@@ -555,7 +519,7 @@ mod tests {
             },
         };
         let outputs = process
-            .input(path, Given::Input(join))
+            .input(path, join)
             .expect("nothing is sent yet")
             .outputs;
         let id = outputs.iter().find_map(|output| {
@@ -573,10 +537,10 @@ mod tests {
             process
                 .input(
                     path,
-                    Given::Input(Input {
+                    Input {
                         at: Time::ZERO,
                         stimulus
-                    })
+                    }
                 )
                 .is_none()
         );

@@ -10,9 +10,11 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
+use villein_core::diagnosis::Reason;
+use villein_core::error::WireError;
 use villein_core::{
-    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Reason,
-    Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time, WireError,
+    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Stimulus,
+    StreamAction, StreamError, StreamEvent, StreamId, Time,
 };
 use villein_page::Belief;
 
@@ -151,7 +153,7 @@ impl Observations {
         if self.punctual.is_none() {
             self.scan(node, at);
         }
-        self.find_pause(at, node.next_deadline().map(|due| due.at));
+        self.find_pause(at, node.next_deadline());
         match &input.stimulus {
             Stimulus::Datagram { from, bytes } => {
                 if let Some(Probe::Ack(seq)) =
@@ -389,7 +391,7 @@ fn heard(event: &Event) -> Option<Observation> {
             let id = SpreadId::Query(query.key.ltime, query.key.id);
             Observation::Heard(id, format!("query {}", text(&query.name)))
         }
-        Event::Members { .. } | Event::Shutdown(_) => return None,
+        _ => return None,
     })
 }
 

@@ -2,7 +2,7 @@
 //! neither gossip keys, nor the entropy from which nonces are made.
 
 use villein_core::{
-    Activity, Command, Event, KeyRequest, Output, Persist, Request, Stimulus, StreamAction,
+    Activity, Command, Event, KeyRequest, Output, Persist, Report, Stimulus, StreamAction,
     StreamEvent,
 };
 
@@ -24,6 +24,7 @@ pub(super) fn stimulus(stimulus: &Stimulus<'_>) -> String {
             StreamEvent::Bytes(bytes) => format!("{} bytes of stream {}", bytes.len(), id.0),
             StreamEvent::Closed => format!("stream {} closed", id.0),
             StreamEvent::Failed(error) => format!("stream {} failed: {error}", id.0),
+            StreamEvent::Sent(bytes) => format!("{bytes} bytes of stream {} sent", id.0),
         },
         Stimulus::Resolved { result, .. } => match result {
             Ok(addrs) => format!("a name resolved to [{}]", join(addrs, ", ")),
@@ -37,6 +38,8 @@ pub(super) fn stimulus(stimulus: &Stimulus<'_>) -> String {
         Stimulus::Resumed { activity } => format!("sending resumed ({})", purpose(*activity)),
         Stimulus::Entropy { bytes } => format!("{} random bytes", bytes.len()),
         Stimulus::Command { command: given, .. } => command(given),
+        Stimulus::Suspended { length, .. } => format!("the host was suspended for {length:.1?}"),
+        Stimulus::Report(given) => report(given),
     })
 }
 
@@ -53,30 +56,29 @@ fn command(command: &Command) -> String {
         Command::SetTags { set, delete } => format!("tags{}", tags(set, delete)),
         Command::ReplaceTags(all) => format!("replace all tags{}", tags(all, &[])),
         Command::Key(request) => key(request),
-        Command::EndQuery(_) => "end a query".to_owned(),
+        Command::Run(run) => named("run", &run.name, &run.payload),
+        Command::JoinDiscovered(targets) => format!("join {} (discovered)", join(targets, ", ")),
+        Command::Ping(names) => format!("ping {} members", names.len()),
+        Command::FindReleases(names) => format!("ask {} members for their release", names.len()),
         Command::Stop => "stop".to_owned(),
         Command::Why(_) => "why".to_owned(),
     }
 }
 
-/// Describes a request of the agent. `Request` keeps growing, so most are shown only by their name.
-pub(super) fn request(request: &Request) -> String {
-    printable(&match request {
-        Request::Run(run) => named("run", &run.name, &run.payload),
-        Request::RunEnded(id, result) => format!("run {id} ended: {}", result.status),
-        Request::JoinDiscovered(targets) => format!("join {} (discovered)", join(targets, ", ")),
-        _ => {
-            let mut text = "request:".to_owned();
-            for char in format!("{request:?}")
-                .chars()
-                .take_while(char::is_ascii_alphabetic)
-            {
-                text.extend(char.is_ascii_uppercase().then_some(' '));
-                text.push(char.to_ascii_lowercase());
-            }
-            text
-        }
-    })
+/// Describes a report of the agent. Most are shown only by their name.
+fn report(report: &Report) -> String {
+    if let Report::RunEnded(id, result) = report {
+        return format!("run {id} ended: {}", result.status);
+    }
+    let mut text = "report:".to_owned();
+    for char in format!("{report:?}")
+        .chars()
+        .take_while(char::is_ascii_alphabetic)
+    {
+        text.extend(char.is_ascii_uppercase().then_some(' '));
+        text.push(char.to_ascii_lowercase());
+    }
+    text
 }
 
 fn named(action: &str, name: &[u8], payload: &[u8]) -> String {
@@ -138,6 +140,10 @@ pub(super) fn output(output: &Output) -> String {
             Event::User(event) => named("deliver the event", &event.name, &event.payload),
             Event::Query(query) => named("deliver the query", &query.name, &query.payload),
             Event::Shutdown(reason) => format!("shut down: {}", shutdown((*reason).into())),
+            Event::Missed(missed) => format!("report {} missed events", missed.count),
+            Event::Contact(contact) => format!("report the contact: {contact}"),
+            Event::DeclaredFailed => "report that it was declared failed".to_owned(),
+            Event::InheritedReaped(member) => format!("report that {} is forgotten", member.name),
         },
         Output::Reply { reply, .. } => format!("reply: {}", answer(reply)),
         Output::Persist { record, .. } => match &**record {
@@ -147,6 +153,15 @@ pub(super) fn output(output: &Output) -> String {
             Persist::Tags(_) => "save the tags".to_owned(),
         },
         Output::Log(log) => format!("log: {log}"),
+        Output::Run { step, offer } => format!("tell the handlers of run {}: {step:?}", offer.id),
+        Output::Attempt {
+            may_start: true, ..
+        } => "let a missed event start".to_owned(),
+        Output::Attempt { .. } => "withdraw a missed event".to_owned(),
+        Output::Measurement(measurement) => format!("measure {measurement:?}"),
+        Output::DatagramFromNewPort { to, bytes } => {
+            format!("send {} bytes to {to} from a new port", bytes.len())
+        }
     })
 }
 

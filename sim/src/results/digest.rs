@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use villein_core::internal::record::OutputHash;
-use villein_core::{Note, Output, Time};
+use villein_core::{Output, Time};
 
 use crate::scenario::HostId;
 
@@ -60,11 +60,6 @@ impl RunHasher {
                 self.lines.push(line);
             }
         }
-    }
-
-    /// Adds a note of the same input.
-    pub(crate) fn note(&mut self, note: &Note) {
-        self.hash.note(note);
     }
 
     /// Returns the digest so far.

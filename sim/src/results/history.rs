@@ -11,7 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::{LamportTime, MemberView, Name, QueryId, Status, SwimState, Time};
+use villein_core::diagnosis::SwimState;
+use villein_core::{LamportTime, MemberView, Name, QueryId, Status, Time};
 pub use villein_page::NODES_MAX;
 use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 

@@ -5,25 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use villein_core::internal::record::{Head, Writer, build};
-use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{Input, Node, Output, Stimulus, Time};
 
 use crate::scenario::HostId;
 use crate::units::TimeExt;
 
 /// The Unix time at which the simulated world begins: 2030-01-01 00:00 UTC.
 const EPOCH: Time = Time::from_millis(1_893_456_000_000);
-
-/// An input of a node, without its time.
-pub(crate) enum Given<'a> {
-    Stimulus(Stimulus<'a>),
-    Request(RequestId, Request),
-}
-
-impl<'a> From<Stimulus<'a>> for Given<'a> {
-    fn from(stimulus: Stimulus<'a>) -> Self {
-        Self::Stimulus(stimulus)
-    }
-}
 
 /// The recordings of a run. Each process gets one *segment*, the content of one recording file.
 /// Segments have no end marker, like that of a process that was killed.
@@ -67,23 +55,18 @@ impl Recordings {
         self.open.remove(&host);
     }
 
-    pub(crate) fn input(&mut self, host: HostId, at: Time, given: &Given<'_>) {
+    pub(crate) fn input(&mut self, host: HostId, at: Time, stimulus: &Stimulus<'_>) {
         let Some(OpenSegment { index, writer }) = self.open.get(&host) else {
             return;
         };
         let (_, out) = &mut self.segments[*index];
-        match given {
-            Given::Stimulus(stimulus) => {
-                let stimulus = stimulus.clone();
-                writer.input(&Input { at, stimulus }, out);
-            }
-            Given::Request(id, request) => writer.request(at, *id, request, out),
-        }
+        let stimulus = stimulus.clone();
+        writer.input(&Input { at, stimulus }, out);
     }
 
-    pub(crate) fn outputs(&mut self, host: HostId, outputs: &[Output], notes: &[Note]) {
+    pub(crate) fn outputs(&mut self, host: HostId, outputs: &[Output]) {
         if let Some(OpenSegment { writer, .. }) = self.open.get_mut(&host) {
-            writer.outputs(outputs, notes);
+            writer.outputs(outputs);
         }
     }
 }

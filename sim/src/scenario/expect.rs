@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use villein_core::{MemberEventKind, MemberView, Status, SwimState, Tags, Time};
+use villein_core::diagnosis::SwimState;
+use villein_core::{MemberEventKind, MemberView, Status, Tags, Time};
 
 use super::HostId;
 

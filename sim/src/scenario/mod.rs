@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use villein_core::config::{SerfConfig, SwimConfig, Versions, Wire};
 use villein_core::internal::saved_text::{SavedText, decode};
-use villein_core::{
-    JoinTarget, Level, Name, Profile, SerfConfig, SwimConfig, Tags, Time, Versions, Wire,
-};
+use villein_core::{JoinTarget, Level, Name, Profile, Tags, Time};
 
 use crate::sys::read_bounded;
 use crate::units::{Chance, Delay, TimeExt};
@@ -281,8 +280,8 @@ pub struct NodeSpec {
     retry_max: Option<u32>,
     /// The agent's setting, which overrides that of `snapshot`.
     rejoin_after_leave: Option<bool>,
-    /// More settings of Villein's agent.
-    pub options: villein_core::Options,
+    /// Which events and runs Villein's agent delivers.
+    pub delivery: villein_core::config::DeliveryConfig,
     /// The address of a load balancer that passes TCP connections on to this host.
     pub balancer: Option<SocketAddr>,
     /// Tags at the start.

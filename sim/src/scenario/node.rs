@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use villein_core::{Config, GossipAddr, Key, Name, Seed};
 
+use super::addresses::PORT;
 use super::{HostId, NodeSpec, Scenario, Verb};
 use crate::draw::{Draw, Purpose};
 
@@ -27,6 +28,9 @@ pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     config.serf = node.serf.clone();
     config.label = node.label.as_bytes().into();
     config.persist = node.persist;
+    config.delivery = node.delivery;
+    config.bind_port = Some(PORT);
+    config.is_standalone = true;
     config.simulation = true;
     config
         .keys

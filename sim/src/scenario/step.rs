@@ -6,8 +6,9 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use villein_core::config::Wire;
 use villein_core::internal::rotation::Timing;
-use villein_core::{Activity, Command, JoinTarget, Name, Time, Wire};
+use villein_core::{Activity, Command, JoinTarget, Name, Time};
 
 use super::{HostId, Like, LinkRule, UplinkRule};
 use crate::faults::{Counter, RequestedFault};
@@ -172,7 +173,7 @@ pub(crate) enum Verb {
         /// The nodes that ask.
         nodes: Vec<HostId>,
         /// The run.
-        run: Box<villein_core::Run>,
+        run: Box<villein_core::run::Run>,
     },
     /// Changes or lists the cluster's keys.
     Key {

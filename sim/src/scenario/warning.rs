@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use villein_core::config::Wire;
 use villein_core::internal::settings::Tunable;
-use villein_core::{Status, Time, Wire};
+use villein_core::{Status, Time};
 
 use super::{
     Block, Concurrency, Expect, Expectation, HostId, Like, NodeSpec, Scenario, Standing, Vacuity,

@@ -10,10 +10,8 @@
 use std::mem;
 use std::time::Duration;
 
-use villein_core::{
-    Command, Event, EventId, QueryEvent, QueryKey, Request, RunId, RunOffer, RunResult, RunStatus,
-    UserEvent,
-};
+use villein_core::run::{RunId, RunOffer, RunResult, RunStatus, RunStep};
+use villein_core::{Command, Contact, Event, EventId, QueryEvent, QueryKey, Report, UserEvent};
 
 use crate::scenario::HostId;
 use crate::world::hosts::{Inbound, Job, Waiting};
@@ -26,13 +24,38 @@ impl World<'_> {
         self.observe(|observer, world| observer.on_event(world, host, &event));
         match event {
             Event::Shutdown(reason) => self.on_shutdown(host, reason.into()),
-            _ if self.hosts[host].is_shutting_down() => self.observer.on_dropped(host, &event),
-            _ => self.enqueue(host, Job::Event(event)),
+            Event::Contact(Contact::CutOff) => self.on_cut_off(host),
+            Event::Contact(_)
+            | Event::Missed(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => {}
+            Event::Members { .. } | Event::User(_) | Event::Query(_) => {
+                if self.hosts[host].is_shutting_down() {
+                    self.observer.on_dropped(host, &event);
+                } else {
+                    self.enqueue(host, Job::Event(event));
+                }
+            }
+        }
+    }
+
+    /// Queues, starts or removes a run.
+    pub(super) fn on_run(&mut self, host: HostId, step: RunStep, offer: &RunOffer) {
+        match step {
+            RunStep::Offered => self.on_run_offered(host, offer),
+            RunStep::Withdrawn => self.end_run(host, offer.id),
+            RunStep::Confirmed if self.hosts[host].is_stopping() => {}
+            RunStep::Confirmed => {
+                let started =
+                    self.runs
+                        .start_handler(host, offer, &mut self.hosts, &mut self.schedule);
+                self.observer.check(&self.schedule, host, started);
+            }
         }
     }
 
     /// Queues a run, or declines it.
-    pub(super) fn on_run_offered(&mut self, host: HostId, offer: &RunOffer) {
+    fn on_run_offered(&mut self, host: HostId, offer: &RunOffer) {
         let result = if self.hosts[host].is_shutting_down() {
             RunResult::new(RunStatus::Unreachable, "the agent is stopping")
         } else if self.scenario.answer(host, &offer.name).is_none() {
@@ -40,7 +63,7 @@ impl World<'_> {
         } else {
             return self.enqueue(host, Job::Run(offer.id));
         };
-        self.request_next(host, Request::RunEnded(offer.id, Box::new(result)));
+        self.report_next(host, Report::RunEnded(offer.id, Box::new(result)));
     }
 
     /// Frees the place of a run that has ended or was withdrawn.
@@ -73,7 +96,7 @@ impl World<'_> {
                     continue;
                 }
                 let id = EventId::of(user);
-                // The core's answer is a note, which the outputs of the same input overtake.
+                // Other outputs of the same input can precede the core's answer.
                 let is_asked = queue.ready == Some(id);
                 if is_asked
                     || self.hosts[host]
@@ -92,7 +115,7 @@ impl World<'_> {
         if let Some(queue) = self.hosts[host].handlers_mut() {
             queue.put_back(next);
             if queue.ready.replace(id) != Some(id) {
-                self.request_next(host, Request::EventReady(id));
+                self.report_next(host, Report::EventReady(id));
             }
         }
     }
@@ -114,14 +137,14 @@ impl World<'_> {
                 if let Some(queue) = self.hosts[host].handlers_mut() {
                     queue.begin_run(id);
                 }
-                self.request_next(host, Request::RunReady(id));
+                self.report_next(host, Report::RunReady(id));
             }
             Job::Event(event) => {
                 self.observe(|observer, world| observer.on_handled(world, host, &event, waited));
                 match event {
                     Event::Query(query) => self.start_query_handler(host, &query),
                     Event::User(event) => self.note_handled(host, &event),
-                    Event::Members { .. } | Event::Shutdown(_) => {}
+                    _ => {}
                 }
             }
         }
@@ -146,13 +169,13 @@ impl World<'_> {
             && !queue.handled.is_empty()
         {
             let handled = mem::take(&mut queue.handled);
-            self.request_now(host, Request::EventsHandled(handled));
+            self.report_now(host, Report::EventsHandled(handled));
         }
     }
 
     fn start_query_handler(&mut self, host: HostId, query: &QueryEvent) {
         let Some(answer) = self.scenario.answer(host, &query.name) else {
-            return self.request_next(host, Request::Decline(query.key));
+            return self.report_next(host, Report::Decline(query.key));
         };
         if let Some(queue) = self.hosts[host].handlers_mut() {
             queue.begin_query();
@@ -186,7 +209,7 @@ impl World<'_> {
         if let Some(response) = response {
             self.command(host, *response);
         }
-        self.request_next(host, Request::Decline(query));
+        self.report_next(host, Report::Decline(query));
         self.end_query(host);
     }
 
@@ -222,16 +245,16 @@ impl World<'_> {
         }
     }
 
-    /// Passes a request to a node once its current outputs have been performed.
-    pub(super) fn request_next(&mut self, host: HostId, request: Request) {
+    /// Passes a report to a node once its current outputs have been performed.
+    pub(super) fn report_next(&mut self, host: HostId, report: Report) {
         self.schedule
-            .arrive(host, Duration::ZERO, Inbound::from_driver(request));
+            .arrive(host, Duration::ZERO, Inbound::from_driver(report));
     }
 
-    /// Passes a request to a node ahead of its backlog, and without firing a timer.
-    pub(super) fn request_now(&mut self, host: HostId, request: Request) {
+    /// Passes a report to a node ahead of its backlog, and without firing a timer.
+    pub(super) fn report_now(&mut self, host: HostId, report: Report) {
         let state = &self.hosts[host];
         let at = state.before_timers(state.local(self.now()));
-        Inbound::from_driver(request).with(|given| self.input(host, at, given));
+        Inbound::from_driver(report).with(|stimulus| self.input(host, at, stimulus));
     }
 }

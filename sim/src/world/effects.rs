@@ -8,7 +8,8 @@
 use std::cell::LazyCell;
 use std::time::Duration;
 
-use villein_core::{Command, CommandError, JoinTarget, Reply, Status};
+use villein_core::error::CommandError;
+use villein_core::{Command, JoinTarget, Reply, Status};
 
 use crate::describe::words;
 use crate::scenario::{

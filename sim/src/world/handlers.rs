@@ -13,9 +13,8 @@
 
 use std::time::Duration;
 
-use villein_core::{
-    InheritedHandlers, InheritedRun, Name, Request, RunId, RunResult, RunStatus, Time,
-};
+use villein_core::run::{InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
+use villein_core::{Name, Report, Time};
 
 use crate::check::runs::Truth;
 use crate::scenario::HostId;
@@ -78,7 +77,7 @@ impl Handler {
     }
 
     /// Ends the handler if that is due. Returns the news for the agent, if one knows of it.
-    pub(super) fn advance(&mut self, now: Time) -> Option<Request> {
+    pub(super) fn advance(&mut self, now: Time) -> Option<Report> {
         let before = self.state;
         self.state = match before {
             State::Supervised | State::Adopted if now >= self.times_out_at => State::TimedOut,
@@ -87,7 +86,7 @@ impl Handler {
             _ => return None,
         };
         match before {
-            State::Supervised => Some(Request::RunEnded(self.run, Box::new(self.outcome()))),
+            State::Supervised => Some(Report::RunEnded(self.run, Box::new(self.outcome()))),
             State::Adopted => Some(self.inherited()),
             _ => None,
         }
@@ -114,7 +113,7 @@ impl Handler {
     }
 
     /// Lets a new agent take over. Returns what it tells its core, if it finds a record.
-    pub(super) fn on_agent_start(&mut self) -> Option<Request> {
+    pub(super) fn on_agent_start(&mut self) -> Option<Report> {
         if !self.is_recorded {
             return None;
         }
@@ -125,14 +124,14 @@ impl Handler {
     }
 
     /// Returns what an agent that has not started the handler can tell its core about it.
-    fn inherited(&self) -> Request {
+    fn inherited(&self) -> Report {
         let handlers = match self.state {
             State::Supervised | State::Adopted | State::Orphaned => InheritedHandlers::Running,
             State::Outlived | State::PoweredOff => InheritedHandlers::Ended,
             State::Finished | State::TimedOut => InheritedHandlers::Finished(self.outcome()),
         };
         let is_orderly = self.exits.iter().all(|&exit| exit == Exit::Orderly);
-        Request::RunInherited(Box::new(InheritedRun::new(self.run, is_orderly, handlers)))
+        Report::RunInherited(Box::new(InheritedRun::new(self.run, is_orderly, handlers)))
     }
 
     /// Returns what has really happened, for the checks.

@@ -1,14 +1,15 @@
 //! The steps `ping` and `releases`, in which a client asks members through its agent.
 //!
-//! Each is a request with one note as its result, and a large cluster takes one after the other, as with
+//! Each is a command with one reply, and a large cluster takes one after the other, as with
 //! `serf watch` and `serf status`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::diagnosis::Release;
 use villein_core::internal::limits::{PING_NODES_MAX, RELEASES_FOUND_MAX};
 use villein_core::internal::ranges::natural_order;
-use villein_core::{Name, Release, Request, RequestId};
+use villein_core::{Command, Name, RequestId, Stimulus};
 
 use crate::describe::reply::ReplyLine;
 use crate::scenario::{HostId, Inquiry, NoEffectReason, Series};
@@ -19,8 +20,6 @@ use crate::world::hosts::Inbound;
 #[derive(Default)]
 pub(super) struct Inquiries {
     surveys: BTreeMap<(HostId, RequestId), Survey>,
-    /// Number of requests so far, which gives each its request id.
-    count: u64,
 }
 
 /// An inquiry in progress.
@@ -83,17 +82,16 @@ impl World<'_> {
     }
 
     fn ask_batch(&mut self, host: HostId, survey: Survey) {
-        self.inquiries.count += 1;
-        let id = RequestId(self.inquiries.count);
+        let id = self.pending_commands.next_id(host);
         let names = survey.pending[..survey.batch()].to_vec();
-        let request = match survey.inquiry {
-            Inquiry::Ping => Request::Ping(names),
-            Inquiry::Releases => Request::FindReleases(names),
+        let command = match survey.inquiry {
+            Inquiry::Ping => Command::Ping(names),
+            Inquiry::Releases => Command::FindReleases(names),
         };
         self.inquiries.surveys.insert((host, id), survey);
-        // The last result may come from an input whose other notes are still to be read.
-        let request = Inbound::Request(id, Box::new(request));
-        self.schedule.arrive(host, Duration::ZERO, request);
+        // The last result may come from an input whose other outputs are still to be performed.
+        let input = Inbound::other(Stimulus::Command { id, command });
+        self.schedule.arrive(host, Duration::ZERO, input);
     }
 
     pub(super) fn on_pinged(&mut self, host: HostId, id: RequestId, answered: &[Name]) {

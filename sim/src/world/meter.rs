@@ -3,7 +3,8 @@
 
 #![allow(missing_docs, reason = "public only for the integration tests")]
 
-use villein_core::{Activity, Diagnosis, LamportTime, MemberEventKind, Name, Time};
+use villein_core::diagnosis::Diagnosis;
+use villein_core::{Activity, LamportTime, MemberEventKind, Name, Time};
 
 use crate::scenario::HostId;
 

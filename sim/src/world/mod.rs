@@ -52,14 +52,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::{Contact, Node, Note, Output, Stimulus, Time};
+use villein_core::{Node, Output, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
 use crate::results::cause::FullQueue;
 use crate::results::history::History;
 use crate::results::packet::Packets;
-use crate::results::recordings::Given;
 use crate::results::timeline::EntrySink;
 use crate::results::usage::UplinkUsage;
 use crate::scenario::{HostId, Miss, Scenario, Verb, Warning};
@@ -453,7 +452,7 @@ impl<'a> World<'a> {
         if let Some(input) = self.hosts.accept(host, input, &mut self.schedule) {
             let jitter = self.hosts.timing().duration_below(hosts::INPUT_JITTER);
             let at = self.hosts[host].local(self.now()) + jitter;
-            input.with(|given| self.input(host, at, given));
+            input.with(|stimulus| self.input(host, at, stimulus));
         }
     }
 
@@ -475,7 +474,7 @@ impl<'a> World<'a> {
             let Some((at, input)) = state.read(now) else {
                 break;
             };
-            input.with(|given| self.input(host, at, given));
+            input.with(|stimulus| self.input(host, at, stimulus));
         }
         if self.hosts[host].drains_on() {
             self.schedule.push_for(host, TURN_TIME, ProcessEvent::Drain);
@@ -487,12 +486,12 @@ impl<'a> World<'a> {
     fn catch_up(&mut self, host: HostId, now: Time) {
         let state = &self.hosts[host];
         if let Some(deadline) = state.core().and_then(Node::next_deadline)
-            && now.since(deadline.at) >= STALL_MIN
+            && now.since(deadline) >= STALL_MIN
             && state.runs()
         {
             let mut postponed = LaterInputs::default();
             while let Some((at, input)) = self.hosts[host].read_before_timers(now, &mut postponed) {
-                input.with(|given| self.input(host, at, given));
+                input.with(|stimulus| self.input(host, at, stimulus));
             }
             self.input(host, now, Stimulus::Tick);
         }
@@ -508,7 +507,7 @@ impl<'a> World<'a> {
         if state.reads_next(TURN_INPUTS_MAX)
             && let Some((at, input)) = state.read(now)
         {
-            input.with(|given| self.input(host, at, given));
+            input.with(|stimulus| self.input(host, at, stimulus));
         } else {
             self.input(host, now, Stimulus::Tick);
         }
@@ -525,8 +524,7 @@ impl<'a> World<'a> {
     }
 
     /// Passes an input to a node and performs its outputs.
-    fn input<'i>(&mut self, host: HostId, at: Time, given: impl Into<Given<'i>>) {
-        let given = given.into();
+    fn input(&mut self, host: HostId, at: Time, stimulus: Stimulus<'_>) {
         if !self.observer.measures() && self.observer.watches(host) {
             let restored = self.hosts.restore_if_due(host, self.schedule.now());
             self.observer.check(&self.schedule, host, restored);
@@ -537,13 +535,13 @@ impl<'a> World<'a> {
         // The last input may have been stamped late.
         let at = at.max(self.hosts[host].last_at());
         self.observer
-            .on_input(host, self.schedule.now(), at, &given);
+            .on_input(host, self.schedule.now(), at, &stimulus);
         let mut outputs = std::mem::take(&mut self.outputs);
-        let deadline = self.hosts[host].handle(at, given, &mut outputs);
+        let deadline = self.hosts[host].handle(at, stimulus, &mut outputs);
         self.on_outputs(host, at, deadline, outputs);
     }
 
-    /// Performs the outputs and the notes of a node whose clock shows `at`.
+    /// Performs the outputs of a node whose clock shows `at`.
     fn on_outputs(
         &mut self,
         host: HostId,
@@ -554,43 +552,15 @@ impl<'a> World<'a> {
         if self.changes_keys {
             self.hosts[host].note_keys(self.schedule.now());
         }
-        let notes = self.hosts[host].notes().to_vec();
         self.observe(|observer, world| observer.on_outputs(world, host, at, deadline, &outputs));
         for output in outputs.drain(..) {
             self.perform(host, output);
         }
         self.outputs = outputs;
-        for note in notes {
-            self.on_note(host, at, note);
-        }
         if self.changes_keys && !self.observer.measures() {
             self.observe(|observer, world| observer.follow_keys(world, host));
         }
         self.observe(|observer, world| observer.after_input(world, host));
         self.hosts.plan_wake(host, &mut self.schedule);
-    }
-
-    /// Acts on a note of a node whose clock shows `at`.
-    fn on_note(&mut self, host: HostId, at: Time, note: Note) {
-        match note {
-            Note::SendFromNewPort(to, bytes) => return self.send_from_new_port(host, to, bytes),
-            Note::Pinged(id, answered) => return self.on_pinged(host, id, &answered),
-            Note::ReleasesFound(id) => return self.on_releases_found(host, id),
-            Note::Contact(Contact::CutOff) => return self.on_cut_off(host),
-            Note::RunOffered(offer) => return self.on_run_offered(host, &offer),
-            Note::RunConfirmed(_) if self.hosts[host].is_stopping() => return,
-            Note::EventConfirmed(id) => return self.on_attempt(host, id, true),
-            Note::EventWithdrawn(id) => return self.on_attempt(host, id, false),
-            Note::RunWithdrawn(offer) => return self.end_run(host, offer.id),
-            _ => {}
-        }
-        match self
-            .runs
-            .on_note(host, at, note, &mut self.hosts, &mut self.schedule)
-        {
-            Ok(Some(text)) => self.observer.on_reply_line(&self.schedule, host, text),
-            Ok(None) => {}
-            Err(broken) => self.observer.fail(&self.schedule, Some(host), broken),
-        }
     }
 }

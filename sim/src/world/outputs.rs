@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use villein_core::internal::wire::{Budget, Incoming};
 use villein_core::internal::{may_exceed_packet, may_fill_lone_packet};
+use villein_core::run::RunUpdate;
 use villein_core::{
-    Activity, KeyOutcome, Log, MemberView, Name, Output, Reply, Request, RequestId, Status,
+    Activity, KeyOutcome, Log, MemberView, Name, Output, Reply, Report, RequestId, Status,
     Stimulus, StreamAction,
 };
 
@@ -61,6 +62,10 @@ impl World<'_> {
                 self.hosts[host].has_joined |= matches!(*log, Log::Joined(_));
                 self.observe(|observer, world| observer.on_log(world, host, &log));
             }
+            Output::Run { step, offer } => self.on_run(host, step, &offer),
+            Output::Attempt { event, may_start } => self.on_attempt(host, event, may_start),
+            Output::DatagramFromNewPort { to, bytes } => self.send_from_new_port(host, to, bytes),
+            Output::Measurement(_) => {}
         }
     }
 
@@ -87,7 +92,7 @@ impl World<'_> {
     }
 
     /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.
-    pub(super) fn send_from_new_port(&mut self, host: HostId, to: SocketAddr, bytes: Box<[u8]>) {
+    fn send_from_new_port(&mut self, host: HostId, to: SocketAddr, bytes: Box<[u8]>) {
         if !self
             .network
             .drops_new_flow(host, to, &bytes, &self.hosts, &self.schedule)
@@ -102,13 +107,18 @@ impl World<'_> {
                 },
             );
         }
-        self.request_next(host, Request::SentFromNewPort(to));
+        self.report_next(host, Report::SentFromNewPort(to));
     }
 
     /// Handles the reply to a command.
     fn on_reply(&mut self, host: HostId, id: RequestId, reply: Reply) {
         self.observe(|observer, world| observer.on_reply(world, host, id, &reply));
-        self.on_rotation_reply(host, id, &reply);
+        match reply {
+            Reply::Run(update) => return self.on_run_update(host, id, update),
+            Reply::Pinged(answered) => return self.on_pinged(host, id, &answered),
+            Reply::ReleasesFound => return self.on_releases_found(host, id),
+            _ => self.on_rotation_reply(host, id, &reply),
+        }
         if reply == Reply::Rejoined {
             self.hosts.disturb(&[host], self.schedule.now());
         }
@@ -135,6 +145,16 @@ impl World<'_> {
                 .on_reply_line(&self.schedule, host, answered.reply);
         }
         self.exit_after_reply(host, &reply, answered.then);
+    }
+
+    /// Checks the progress of a run, and shows its end.
+    fn on_run_update(&mut self, host: HostId, id: RequestId, update: RunUpdate) {
+        let now = self.hosts[host].last_at();
+        match self.runs.on_update(host, id, update, now, &self.hosts) {
+            Ok(Some(line)) => self.observer.on_reply_line(&self.schedule, host, line),
+            Ok(None) => {}
+            Err(broken) => self.observer.fail(&self.schedule, Some(host), broken),
+        }
     }
 
     /// Adds the names of listed keys to a reply, and the warning of `serf keys` about failed members.

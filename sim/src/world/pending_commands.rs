@@ -152,7 +152,6 @@ impl<'a> PendingCommands<'a> {
     ) -> Option<Answered<'a>> {
         let tally = &mut self.pending.get_mut(&(host, id))?.tally;
         match reply {
-            Reply::QueryStarted => {}
             Reply::QueryAck { from } => tally.acks.push(from.to_string()),
             Reply::QueryResponse { from, payload } => {
                 tally.silent.remove(&from.to_string());
@@ -163,7 +162,8 @@ impl<'a> PendingCommands<'a> {
                     .or_default()
                     .push(from.to_string());
             }
-            _ => return self.on_last_reply(host, id, reply, now),
+            _ if reply.is_last() => return self.on_last_reply(host, id, reply, now),
+            _ => {}
         }
         None
     }
@@ -245,7 +245,7 @@ impl<'a> PendingCommands<'a> {
         let broadcast = node.serf.broadcast_timeout;
         let timeouts = match command {
             // Each target takes one lookup, and each address one exchange.
-            Command::Join { targets, .. } => {
+            Command::Join { targets, .. } | Command::JoinDiscovered(targets) => {
                 let exchanges = targets.len() * addresses_max.max(1);
                 scaled(node.swim.stream_timeout * 2, exchanges as u64, 1)
                     + scaled(self.slowest_lookup, targets.len() as u64, 1)
@@ -258,10 +258,11 @@ impl<'a> PendingCommands<'a> {
             | Command::ForceLeave { .. }
             | Command::SetTags { .. }
             | Command::ReplaceTags(_) => broadcast,
-            Command::UserEvent { .. } | Command::Respond { .. } | Command::EndQuery(_) => {
-                Duration::ZERO
-            }
+            Command::UserEvent { .. } | Command::Respond { .. } => Duration::ZERO,
             Command::Stop => super::shutdown::EVENTS_WAIT_MAX,
+            Command::Run(_) | Command::Ping(_) | Command::FindReleases(_) => {
+                unreachable!("`runs.rs` and `inquiries.rs` follow these commands")
+            }
             Command::Why(_) => Duration::from_secs(12),
             Command::Query(question) => {
                 question.timeout.unwrap_or_else(|| self.query_timeout(host))

@@ -10,8 +10,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::config::Wire;
 use villein_core::internal::limits::LAST_PING_RELAYS_MAX;
-use villein_core::{Command, MemberInfo, Name, Status, Time, Wire};
+use villein_core::{Command, MemberInfo, Name, Status, Time};
 
 use crate::check::{Broken, Reach, UNDISTURBED_PROBES};
 use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario};

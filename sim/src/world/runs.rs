@@ -1,7 +1,7 @@
 //! The driver's part of `serf run`.
 //!
-//! The core has no handlers. It offers a run with a `Note`, and the driver answers with a `Request`,
-//! as the daemon does in production. On the asker, the notes are the progress of the run. Both sides
+//! The core has no handlers. It offers a run with an `Output::Run`, and the driver answers with a `Report`,
+//! as the daemon does in production. On the asker, the replies are the progress of the run. Both sides
 //! go to [`RunRules`], which compares what the asker reports with what the handlers have done.
 
 use std::collections::BTreeMap;
@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use villein_core::internal::limits::RUN_SILENCE_MAX;
 use villein_core::internal::time::scaled;
-use villein_core::{
-    Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate, Status, Time,
-};
+use villein_core::run::{Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
+use villein_core::{Command, RequestId, Status, Stimulus, Time};
 
 use crate::check::Broken;
 use crate::check::runs::{ONE_RESULT, RunRules};
@@ -27,8 +26,6 @@ use crate::world::schedule::{ProcessEvent, Schedule, WorldEvent};
 pub(super) struct Runs<'a> {
     scenario: &'a Scenario,
     asked: BTreeMap<(HostId, RequestId), Asked>,
-    /// Number of runs so far, which gives each its request id.
-    requests: u64,
     /// All handlers that have started.
     handlers: Vec<Handler>,
     /// Set once a host has run the model of HashiCorp's agent, whose handlers are not tracked.
@@ -54,7 +51,6 @@ impl<'a> Runs<'a> {
         Self {
             scenario,
             asked: BTreeMap::new(),
-            requests: 0,
             handlers: Vec::new(),
             has_legacy_agent: false,
             rules: RunRules::default(),
@@ -112,7 +108,7 @@ impl<'a> Runs<'a> {
             self.has_legacy_agent = true;
             return Vec::new();
         }
-        let mut requests = Vec::new();
+        let mut reports = Vec::new();
         for (index, handler) in self.handlers.iter_mut().enumerate() {
             if handler.host != host {
                 continue;
@@ -120,8 +116,8 @@ impl<'a> Runs<'a> {
             if handler.member != *hosts[host].name() {
                 handler.is_recorded = false;
             }
-            if let Some(request) = handler.on_agent_start() {
-                requests.push(Inbound::from_driver(request));
+            if let Some(report) = handler.on_agent_start() {
+                reports.push(Inbound::from_driver(report));
             }
             if handler.state == State::Adopted
                 && let Some(queue) = hosts[host].handlers_mut()
@@ -133,7 +129,7 @@ impl<'a> Runs<'a> {
                 schedule.push(Duration::ZERO, WorldEvent::Handler(index));
             }
         }
-        requests
+        reports
     }
 
     /// Ends a handler if that is due. Returns its run and the news for its agent.
@@ -172,15 +168,17 @@ impl<'a> Runs<'a> {
         Some(asker)
     }
 
-    fn start_handler(
+    /// Starts the handler of a confirmed run.
+    pub(super) fn start_handler(
         &mut self,
         host: HostId,
         offer: &RunOffer,
-        answer: &HandlerAnswer,
         hosts: &mut Hosts<'_>,
         schedule: &mut Schedule,
     ) -> Result<(), Broken> {
         let now = schedule.now();
+        let answer = self.scenario.answer(host, &offer.name);
+        let answer = answer.expect("only runs with a handler become ready");
         let member = hosts[host].name().clone();
         self.rules.started(offer.id, &member)?;
         let allowed = offer.until.since(hosts[host].local(now));
@@ -229,10 +227,10 @@ impl<'a> Runs<'a> {
         None
     }
 
-    /// Returns the request that starts a run, or the reply if the host cannot start one.
+    /// Returns the command that starts a run, or the reply if the host cannot start one.
     pub(super) fn start(
         &mut self,
-        host: HostId,
+        (host, id): (HostId, RequestId),
         run: &Run,
         step: Option<Series>,
         hosts: &Hosts<'_>,
@@ -255,38 +253,13 @@ impl<'a> Runs<'a> {
             started_at: now,
             time_limit: scaled(each, rounds, 1),
         };
-        self.requests += 1;
-        let id = RequestId(self.requests);
         self.asked.insert((host, id), asked);
-        Ok(Inbound::Request(
-            id,
-            Box::new(Request::Run(Box::new(run.clone()))),
-        ))
-    }
-
-    /// Acts on a note of a node, and checks it. Returns the reply if a run has ended.
-    pub(super) fn on_note(
-        &mut self,
-        host: HostId,
-        now: Time,
-        note: Note,
-        hosts: &mut Hosts<'_>,
-        schedule: &mut Schedule,
-    ) -> Result<Option<ReplyLine>, Broken> {
-        match note {
-            Note::Run(request, update) => self.on_update(host, request, *update, now, hosts),
-            Note::RunConfirmed(offer) => {
-                let answer = self.scenario.answer(host, &offer.name);
-                let answer = answer.expect("only runs with a handler become ready");
-                self.start_handler(host, &offer, answer, hosts, schedule)?;
-                Ok(None)
-            }
-            _ => Ok(None),
-        }
+        let command = Command::Run(Box::new(run.clone()));
+        Ok(Inbound::other(Stimulus::Command { id, command }))
     }
 
     /// Checks the progress that an asker reports. Returns the reply if the run has ended.
-    fn on_update(
+    pub(super) fn on_update(
         &mut self,
         host: HostId,
         request: RequestId,

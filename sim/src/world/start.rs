@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use villein_core::config::Wire;
+use villein_core::diagnosis::{Encoding, SwimState};
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::wire::{
     Envelope, NodeState, PushPull, SerfState, StreamMessage, seal_stream,
 };
-use villein_core::{Encoding, LamportTime, Stimulus, StreamEvent, SwimState, Time, Wire};
+use villein_core::{LamportTime, Stimulus, StreamEvent, Time};
 
 use crate::check::Broken;
 use crate::draw::{Draw, Purpose};
@@ -157,8 +159,7 @@ impl World<'_> {
             for event in [StreamEvent::Accepted { from }, StreamEvent::Bytes(bytes)] {
                 self.input_now(host, Stimulus::Stream { id, event });
             }
-            // The next input frees the measurements of the join, before the next node needs as many.
-            self.input_now(host, Stimulus::Tick);
+
             (self.tick)(Time::ZERO);
         }
     }

@@ -166,8 +166,9 @@ impl World<'_> {
             Verb::Run { nodes, run } => {
                 let step = self.pending_commands.step.map(|it| it.series);
                 for &host in nodes {
-                    match self.runs.start(host, run, step, &self.hosts, now) {
-                        Ok(request) => self.arrive(host, request),
+                    let id = self.pending_commands.next_id(host);
+                    match self.runs.start((host, id), run, step, &self.hosts, now) {
+                        Ok(command) => self.arrive(host, command),
                         Err(line) => self.observer.on_reply_line(&self.schedule, host, *line),
                     }
                 }
@@ -387,7 +388,7 @@ impl World<'_> {
     }
 
     fn join_command(&self, host: HostId, targets: Vec<JoinTarget>) -> Invocation {
-        let replay = self.scenario.nodes[host.index()].options.replay;
+        let replay = self.scenario.nodes[host.index()].delivery.replay;
         let command = Command::Join { targets, replay };
         let text = words::command(self.scenario, &command);
         Invocation::new(text, command)

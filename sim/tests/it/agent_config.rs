@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use tempfile::TempDir;
-use villein_core::{Profile, Wire};
+use villein_core::Profile;
+use villein_core::config::Wire;
 use villein_sim::scenario::Scenario;
 use villein_testing::KEY;
 
@@ -44,7 +45,7 @@ fn files_are_merged_and_the_scenario_wins() {
         let retry = node.serf.retry_join.as_ref().unwrap();
         assert_eq!((retry.interval, retry.max), (Duration::from_secs(7), 5));
         assert_eq!(retry.targets, ["10.0.0.1:7946".into()]);
-        assert!(node.serf.rejoins_after_leave() && !node.options.accept_runs);
+        assert!(node.serf.rejoins_after_leave() && !node.delivery.accept_runs);
     }
     write(&dir, "tests/db.json", r#"{"profile": "lan"}"#);
     let (code, text) = sim(&dir, "run tests/x.toml");
@@ -123,7 +124,7 @@ fn errors_quote_no_value_and_the_header_names_what_is_overridden() {
     let node = &Scenario::load(&dir.path().join("tests/x.toml"))
         .unwrap()
         .nodes[1];
-    assert!(!node.options.replay && !node.serf.retry_join.as_ref().unwrap().replay);
+    assert!(!node.delivery.replay && !node.serf.retry_join.as_ref().unwrap().replay);
 }
 
 /// Runs n1 with one configuration, and n2 and n3 with another. `more` continues the entry of n1.

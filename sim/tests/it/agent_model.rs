@@ -48,14 +48,13 @@ fn a_node_has_the_settings_of_the_daemon() {
         daemon.config.sends_from_advertise = false;
         assert_eq!(daemon.files.snapshot, None);
         daemon.config.serf.snapshot = None;
-        daemon.node.bind_port = Some(daemon.bind.port());
+        daemon.config.bind_port = Some(daemon.bind.port());
 
         let scenario = Scenario::load(&dir.path().join("x.toml")).unwrap();
         let mut world = World::checked(&scenario, 1);
         let configs = [world.node(HostId(0)).unwrap().config(), &daemon.config];
         let [simulated, real] = configs.map(|it| format!("{it:?}"));
         assert_eq!(simulated, real);
-        assert_eq!(scenario.nodes[0].options, daemon.node);
         assert_eq!(scenario.nodes[0].concurrency, concurrency);
     }
 }

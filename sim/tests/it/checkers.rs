@@ -5,11 +5,12 @@ use std::io::Write as _;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use villein_core::config::Versions;
+use villein_core::diagnosis::{Coordinate, Stats};
 use villein_core::internal::wire::tags::encode;
 use villein_core::{
-    Config, Coordinate, GossipAddr, Incarnation, LamportTime, MemberEventKind, MemberInfo,
-    MemberView, Name, Node, Profile, QueryId, QueryKey, Reply, RequestId, Saved, Seed, Stats,
-    Status, Tags, Time, UserEvent, Versions,
+    Config, GossipAddr, Incarnation, LamportTime, MemberEventKind, MemberInfo, MemberView, Name,
+    Node, Profile, QueryId, QueryKey, Reply, RequestId, Saved, Seed, Status, Tags, Time, UserEvent,
 };
 use villein_sim::check::{Broken, Checkers, Reach, Remembered};
 use villein_sim::scenario::HostId;

@@ -27,17 +27,12 @@ fn a_node_asks_its_driver_to_connect() -> Result<(), Box<dyn std::error::Error>>
 
     let address: std::net::SocketAddr = "10.0.0.1:7946".parse()?;
     let config = Config::new("a".into(), address.into(), Profile::Lan);
-    let seed = Seed::from_entropy([7; 32]); // Use random bytes in production.
+    let seed = Seed::simulated(7); // In production: Seed::from_entropy with fresh random bytes.
     let mut node = Node::new(config, seed, Time::ZERO, Saved::default())?;
 
     let command = Command::Join { targets: vec!["10.0.0.2".into()], replay: false };
     let stimulus = Stimulus::Command { id: RequestId(1), command };
     let outputs = node.handle(Input { at: Time::ZERO, stimulus });
-
-    // Notes, such as reports of missed events, last only until the next input.
-    for note in node.notes() {
-        println!("{note:?}");
-    }
 
     // The node opens no socket. It asks its driver to.
     assert!(outputs.iter().any(|it| matches!(it, Output::Stream { action: StreamAction::Connect(_), .. })));

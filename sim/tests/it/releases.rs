@@ -71,36 +71,23 @@ fn the_tests_that_init_has_written_still_pass() {
 }
 
 #[test]
-fn the_inputs_of_a_stored_recording_are_listed() {
+fn a_stored_recording_names_the_release_that_replays_it() {
     let mut recorded = changed_files();
     recorded.retain(|(_, files)| files.join("recording").is_dir());
     assert!(!recorded.is_empty());
     for (version, files) in recorded {
-        let replay = |options: &[&str]| {
-            let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-            let output = sim.arg("replay").arg(files.join("recording")).args(options);
-            let output = output.output().expect("sim runs");
-            let [out, err] = [output.stdout, output.stderr].map(String::from_utf8);
-            (output.status.code(), out.unwrap(), err.unwrap())
-        };
-        let (code, listing, problem) = replay(&[]);
-        assert_eq!(code, Some(2), "{problem}");
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+        let output = sim
+            .arg("replay")
+            .arg(files.join("recording"))
+            .output()
+            .expect("sim runs");
+        let problem = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{problem}");
         assert!(
             problem.contains(&format!("recorded by villein {version}"))
                 && problem.contains("needs the sim of the release that recorded it"),
             "{problem}"
         );
-        for line in [
-            "node      n1, recorded by",
-            "a datagram of ",
-            "installing a key of 32 bytes",
-            "send the event deploy with 2 bytes",
-            "send the query role with 0 bytes",
-        ] {
-            assert!(listing.contains(line), "{line}: {listing}");
-        }
-        let inputs = |options| replay(options).1.matches(r#""kind":"input""#).count();
-        assert_eq!(inputs(&["--format=json"]), listing.lines().count() - 3);
-        assert!(inputs(&["--format=json", "--until=1ms"]) < inputs(&["--format=json"]));
     }
 }

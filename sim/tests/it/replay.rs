@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Program;
 use std::time::Duration;
 
+use villein_core::diagnosis::Encoding;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::record::{Head, Writer, build};
 use villein_core::internal::wire::Envelope;
 use villein_core::internal::wire::memberlist::PacketForm;
 use villein_core::internal::wire::message::{Alive, Message};
 use villein_core::{
-    Command, Config, Encoding, GossipAddr, Host, Input, Name, Node, Output, Profile, RequestId,
-    ResolveId, Saved, Seed, Stimulus, Tags, Time,
+    Command, Config, GossipAddr, Host, Input, Name, Node, Output, Profile, RequestId, ResolveId,
+    Saved, Seed, Stimulus, Tags, Time,
 };
 use villein_sim::replay::{End, Plan, ReplayError, Replayed, replay, segments};
 
@@ -87,7 +88,7 @@ impl Life {
         let input = Input { at, stimulus };
         writer.input(&input, &mut self.bytes);
         let outputs = self.node.handle(input);
-        writer.outputs(&outputs, self.node.notes());
+        writer.outputs(&outputs);
     }
 
     /// Sends a tick to the node at every deadline up to `end`.
@@ -95,9 +96,9 @@ impl Life {
         while let Some(deadline) = self
             .node
             .next_deadline()
-            .filter(|deadline| deadline.at <= end)
+            .filter(|deadline| *deadline <= end)
         {
-            self.feed(deadline.at, Stimulus::Tick);
+            self.feed(deadline, Stimulus::Tick);
         }
     }
 }
@@ -314,10 +315,7 @@ fn a_life_that_comes_out_differently_says_at_which_input() {
         }),
     };
     life.feed(second(2), Stimulus::Entropy { bytes: [7; 32] });
-    life.writer
-        .as_mut()
-        .expect("a segment")
-        .outputs(&[other], &[]);
+    life.writer.as_mut().expect("a segment").outputs(&[other]);
     life.feed(second(3), Stimulus::Tick);
     life.keep();
     let (code, text) = sim(directory.path(), &[]);

@@ -16,7 +16,7 @@ fn a_setting_can_be_spelt_as_for_the_agent() {
             .unwrap()
             .nodes
             .remove(0);
-        format!("{:?}", (node.swim, node.serf, node.options, node.compress))
+        format!("{:?}", (node.swim, node.serf, node.delivery, node.compress))
     };
     for (agent, own) in [
         ("gossip.suspicion_mult=6", "suspicion_mult=6"),

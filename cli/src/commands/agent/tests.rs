@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use villein_core::Profile;
+use villein_core::config::SwimConfig;
 use villein_core::internal::scale::{SUSPICION_MULT_MAX, push_pull_interval, suspicion_min};
 use villein_core::internal::settings::{Range, Tunable, Value};
-use villein_core::{Profile, SwimConfig};
 use villein_daemon::config::Setting;
 
 const HEAD: &str = "\

@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
+use villein_core::Name;
 use villein_core::internal::go::duration::GoDuration;
-use villein_core::{Name, RunResult, RunStatus};
+use villein_core::run::{RunResult, RunStatus};
 use villein_daemon::rpc_protocol::{Request, RunRecord};
 use villein_daemon::sys;
 use villein_daemon::sys::Signal;

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use serde_json::{Map, Value, json};
 use villein_core::internal::keyring::encode_base64;
-use villein_core::{Run, RunResult};
+use villein_core::run::{Run, RunResult};
 use villein_daemon::json::escape;
 use villein_daemon::rpc_protocol::RunSelection;
 

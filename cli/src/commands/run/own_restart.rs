@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use villein_core::internal::limits::HANDLER_KILL_DELAY;
 use villein_core::internal::{ProcessAnswer, Restart};
-use villein_core::{Run, RunResult, Status, Time};
+use villein_core::run::{Run, RunResult};
+use villein_core::{Status, Time};
 use villein_daemon::rpc_protocol::RunSelection;
 use villein_daemon::rpc_protocol::texts::KnownError;
 

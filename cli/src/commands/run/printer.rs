@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use villein::internal::os::errors::os_error;
 use villein_core::internal::go::duration::GoDuration;
 use villein_core::internal::ranges;
-use villein_core::{Run, RunResult, RunStatus};
+use villein_core::run::{Run, RunResult, RunStatus};
 use villein_daemon::rpc_protocol::RunSelection;
 use villein_daemon::sys;
 

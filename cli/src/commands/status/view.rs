@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
 
+use villein_core::diagnosis::{Encoding, Release};
 use villein_core::internal::limits::{PING_TIMEOUT_MAX, RELEASES_ASKED_MAX, RELEASES_FOUND_MAX};
 use villein_core::internal::ranges::natural_order;
-use villein_core::{Contact, Encoding, Release, Status};
+use villein_core::{Contact, Status};
 use villein_daemon::rpc_protocol::texts::read_runtime_version;
 use villein_daemon::rpc_protocol::{Member, Request, Stats};
 

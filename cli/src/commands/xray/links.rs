@@ -23,13 +23,14 @@ use std::time::{Duration, Instant};
 
 use villein::internal::os::errors::os_error;
 use villein::internal::os::sockets::connect_udp;
+use villein_core::diagnosis::Encoding;
 use villein_core::internal::faults::group_links;
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::memberlist::PacketForm;
 use villein_core::internal::wire::{
     Budget, Incoming, IndirectPing, Message, Query, RelayedPing, ReplyTo, SerfMessage,
 };
-use villein_core::{Encoding, LamportTime, Name, QueryId};
+use villein_core::{LamportTime, Name, QueryId};
 use villein_daemon::sys::wait_readable;
 
 use super::ask::random;

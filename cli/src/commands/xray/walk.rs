@@ -17,8 +17,9 @@ use std::net::SocketAddr;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use villein_core::diagnosis::SwimState;
 use villein_core::internal::wire::{Alive, NodeState};
-use villein_core::{LamportTime, Name, SwimState};
+use villein_core::{LamportTime, Name};
 use villein_page::Belief;
 
 use super::ask::{Asker, Reply, Silence, random};

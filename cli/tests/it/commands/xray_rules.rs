@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
+use villein_core::Incarnation;
+use villein_core::config::Versions;
+use villein_core::diagnosis::SwimState;
 use villein_core::internal::wire::{NodeState, StreamMessage};
-use villein_core::{Incarnation, SwimState, Versions};
 use villein_testing::wait_until;
 
 use crate::commands::xray::{findings, look};

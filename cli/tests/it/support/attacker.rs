@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use villein_core::diagnosis::Encoding;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::memberlist::PacketForm;
 use villein_core::internal::wire::{
     Accused, Ack, Alive, Budget, Envelope, Incoming, Message, Ping, Query, SerfMessage,
 };
-use villein_core::{Config, Encoding, GossipAddr, Incarnation, Key, Profile, Tags};
+use villein_core::{Config, GossipAddr, Incarnation, Key, Profile, Tags};
 
 use crate::support::process::Agent;
 

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use villein_core::diagnosis::{Encoding, SwimState};
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::wire::memberlist::{Progress, seal_stream};
 use villein_core::internal::wire::{
     Ack, Alive, Budget, Envelope, Incoming, Message, NodeState, Pieces, PushPull, SerfState,
     StreamMessage, open_stream,
 };
-use villein_core::{Encoding, SwimState};
 
 /// Number of members that also have a UDP socket. More would only use up open files.
 const MEMBERS_WITH_UDP: usize = 3;

@@ -9,7 +9,6 @@ use core::time::Duration;
 
 use super::{Range, Tunable, Value};
 use crate::api::config::Config;
-use crate::api::open::Options;
 use crate::base::go::{duration, number};
 
 /// What a setting changes.
@@ -95,13 +94,8 @@ pub fn agent_key(tunable: &str) -> Option<&'static str> {
 }
 
 /// Changes the setting `name`. The error is a complete message.
-pub fn apply(
-    name: &str,
-    text: &str,
-    config: &mut Config,
-    options: &mut Options,
-) -> Result<(), String> {
-    set(&find(name)?, text.trim(), config, options)
+pub fn apply(name: &str, text: &str, config: &mut Config) -> Result<(), String> {
+    set(&find(name)?, text.trim(), config)
         .map_err(|problem| format!("invalid value {text:?} for the setting {name:?}: {problem}"))
 }
 
@@ -114,12 +108,7 @@ fn find(name: &str) -> Result<Setting, String> {
     })
 }
 
-fn set(
-    setting: &Setting,
-    text: &str,
-    config: &mut Config,
-    options: &mut Options,
-) -> Result<(), String> {
+fn set(setting: &Setting, text: &str, config: &mut Config) -> Result<(), String> {
     match setting.target {
         Target::Tunable(name) => {
             let tunable = Tunable::all().find(|tunable| tunable.name == name);
@@ -137,8 +126,8 @@ fn set(
                 retry_join.interval = interval;
             }
         }
-        Target::DisableDirectSend => options.direct_send = !switch(text)?,
-        Target::DisableRuns => options.accept_runs = !switch(text)?,
+        Target::DisableDirectSend => config.delivery.direct_send = !switch(text)?,
+        Target::DisableRuns => config.delivery.accept_runs = !switch(text)?,
     }
     Ok(())
 }

@@ -9,8 +9,7 @@ use alloc::vec::Vec;
 
 use serde::de::DeserializeOwned;
 
-use crate::api::command::{ExchangeError, JoinError, KeyOutcome, KeyRequest, Reply};
-use crate::api::deadline::TimerKind;
+use crate::api::command::{ExchangeError, JoinError, KeyOutcome, KeyRequest};
 use crate::api::event::{MemberEventKind, MemberInfo};
 use crate::api::why::Failure;
 use crate::base::lamport::LamportTime;
@@ -220,7 +219,13 @@ const REST_OF_TABLE: Shape = Struct(&[
     /* probe_order */ NUMBERS, Number,
     Array(3, &Number), /* bounds */ PAIR, BYTE, Number, /* defects */ Maybe(&BYTES), Number,
 ]);
-const TIMER_KIND: Shape = public::<TimerKind>();
+#[rustfmt::skip]
+const TIMER_KIND: Shape = Enum(&[
+    NOTHING, NOTHING, NOTHING, /* RelayNack */ Number, Number, Number, Number,
+    NOTHING, NOTHING, /* Stream */ Number, NOTHING, NOTHING, NOTHING, NOTHING,
+    /* BroadcastWait */ Number, NOTHING, NOTHING, NOTHING, NOTHING, /* QueryEnd */ Number,
+    NOTHING, NOTHING, NOTHING, NOTHING, NOTHING, NOTHING, NOTHING, NOTHING,
+]);
 const TIMER: Shape = Struct(&[PAIR, TIMER_KIND]);
 #[rustfmt::skip]
 const TIMERS: Shape = Struct(&[
@@ -330,7 +335,13 @@ const SHARED: Shape = Struct(&[
 const INTENTS: Shape = Struct(&[List(&Struct(&[BYTES, BYTE, PAIR])), PAIRS, BYTE]);
 const LEAVE: Shape = Maybe(&PAIR);
 const PRUNES: Shape = Array(2, &PAIRS);
-const WAITS: Shape = Struct(&[List(&Struct(&[PAIR, Array(2, &public::<Reply>())])), Number]);
+/// A wait has only the replies `ForceLeft`, `TagsSet` and `Failed(ForceLeaveTimedOut)`.
+#[rustfmt::skip]
+const REPLY: Shape = Enum(&[
+    NOTHING, NOTHING, NOTHING, /* ForceLeft */ NOTHING, NOTHING, NOTHING, NOTHING, NOTHING, NOTHING,
+    NOTHING, /* TagsSet */ NOTHING, NOTHING, /* Failed */ Number,
+]);
+const WAITS: Shape = Struct(&[List(&Struct(&[PAIR, Array(2, &REPLY)])), Number]);
 const TAGS: Shape = List(&Array(2, &BYTES));
 #[rustfmt::skip]
 const TAG_CHANGES: Shape = Struct(&[

@@ -22,7 +22,7 @@ use crate::node::Node;
 
 impl Node {
     /// Returns the node that replaces this one at `advertise`, and appends its first outputs to `out`.
-    /// Its notes must be read as after an input. `entropy` is as for [`Node::restore`].
+    /// `entropy` is as for [`Node::restore`].
     ///
     /// The driver must close all streams and drop its lookups. Running commands get no reply.
     ///
@@ -39,7 +39,7 @@ impl Node {
         let (mut state, more) = stable::save(self);
         // Timers that are armed at the time of the last input would look like a stall.
         state.now = state.now.max(at);
-        state.config.advertise = advertise;
+        state.config.0.advertise = advertise;
         for member in &mut state.members {
             if member.info.name == self.config.name {
                 member.info.addr = advertise;
@@ -69,10 +69,8 @@ impl Node {
             round_trips: _,
             rejected: _,
             sources: _,
-            // These last for one input.
+            // This lasts for one input.
             scratch: _,
-            measured: _,
-            notes: _,
         } = self;
         node.snapshot.clone_from(snapshot);
         node.snapshot.needs_rewrite = true;

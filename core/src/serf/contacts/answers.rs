@@ -4,9 +4,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::api::command::JoinError;
+use crate::api::contact::Contact;
 use crate::api::io::ResolveId;
 use crate::api::log::Log;
-use crate::api::open::Contact;
 use crate::base::types::{Addr, JoinTarget};
 use crate::serf::contacts::Contacts;
 use crate::serf::contacts::endpoint::{Endpoint, Ports};

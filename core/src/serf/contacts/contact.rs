@@ -26,7 +26,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::open::{Contact, Note};
+use crate::api::contact::Contact;
+use crate::api::event::Event;
+use crate::api::log::Log;
 use crate::base::time::Time;
 use crate::base::types::GossipAddr;
 use crate::serf::contacts::Contacts;
@@ -104,7 +106,8 @@ impl Contacts {
         if before == Contact::CutOff {
             self.state.returned_at = Some(ctx.now);
         }
-        ctx.notes.push(Note::Contact(contact));
+        ctx.log(Log::Contact(contact));
+        ctx.emit(Event::Contact(contact));
         self.arm_reconnect(ctx);
     }
 

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::io::{Host, Output, ResolveError, ResolveId};
 use crate::base::types::{Addr, JoinTarget, TargetAddr};
 use crate::state::ctx::Ctx;
+use crate::state::owed::Owed;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Lookups {
@@ -39,6 +40,7 @@ impl Lookups {
         let id = ResolveId(self.last_id);
         let host = Box::new(Host { name, port });
         ctx.out.push(Output::Resolve { id, host });
+        ctx.await_answer(Owed::Lookup(id));
         id
     }
 

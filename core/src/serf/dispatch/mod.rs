@@ -3,12 +3,12 @@
 //!
 //! | File | Job |
 //! |---|---|
-//! | `requests.rs` | Routes the driver's requests |
+//! | `reports.rs` | Routes the driver's reports |
 //! | `delivery.rs` | Connects events, queries and runs with what transports them |
 //! | `describe.rs` | Names the messages of all parts, for the simulator's packet trace |
 
 pub(super) mod describe;
 
-mod requests;
+mod reports;
 
 pub(super) mod delivery;

@@ -6,8 +6,8 @@
 //! records an *attempt* when the event reaches the head of the driver's queue, and the handlers wait for that:
 //!
 //! ```text
-//! driver: EventReady --> attempt is written -+- durable --> EventConfirmed --> driver: EventsHandled
-//!                                            '- else -----> EventWithdrawn, and a report of the loss
+//! driver: EventReady --> attempt is written -+- durable --> Attempt: may start --> driver: EventsHandled
+//!                                            '- else -----> Attempt: may not, and a report of the loss
 //! ```
 //!
 //! An event without a handler needs no attempt, and a subscriber does not wait for one.
@@ -20,7 +20,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::open::{Loss, Note};
+use crate::api::io::Output;
+use crate::api::log::Log;
+use crate::api::missed::Loss;
 use crate::base::lamport::EventId;
 use crate::base::limits;
 use crate::base::time::Time;
@@ -70,13 +72,21 @@ impl UserEvents {
             Clearance::Later(at) => return at,
             Clearance::Granted => {
                 self.handled.confirm(id);
-                ctx.notes.push(Note::EventConfirmed(id));
+                ctx.log(Log::EventConfirmed(id.ltime));
+                ctx.out.push(Output::Attempt {
+                    event: id,
+                    may_start: true,
+                });
             }
             Clearance::Refused(loss) => {
                 self.handled.add(ctx, id);
                 self.log.set_skipped(id);
                 self.missed.add(id.ltime..id.ltime.next(), loss);
-                ctx.notes.push(Note::EventWithdrawn(id));
+                ctx.log(Log::EventWithdrawn(id.ltime));
+                ctx.out.push(Output::Attempt {
+                    event: id,
+                    may_start: false,
+                });
             }
         }
         self.attempts.ready = None;

@@ -19,7 +19,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::open::Contact;
+use crate::api::contact::Contact;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::serf::contacts::Contacts;

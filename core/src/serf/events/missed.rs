@@ -12,7 +12,10 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::open::{Loss, Missed, Note};
+use crate::api::event::Event;
+use crate::api::log::Log;
+use crate::api::missed::Loss;
+use crate::api::missed::Missed;
 use crate::api::why::Cause;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -106,7 +109,8 @@ impl Reports {
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
         for missed in core::mem::take(&mut self.unreported) {
             self.next_report = ctx.now + REPORT_INTERVAL;
-            ctx.notes.push(Note::Missed(missed));
+            ctx.log(Log::Missed(missed));
+            ctx.emit(Event::Missed(missed));
             // A slow client is no fault of this agent, whose handlers have got the events.
             if missed.loss == Loss::RpcStream {
                 continue;

@@ -6,7 +6,7 @@
 //! so it leaves no hole. After the node's start, a command can also wait for the join (`join_wait.rs`).
 //!
 //! That wait can outlast the timeout of a client. So the node *promises* to send the first events that
-//! wait for the join, and the driver may confirm those at once ([`Note::EventHeld`]). The further ones
+//! wait for the join, and the driver may confirm those at once ([`Reply::EventHeld`]). The further ones
 //! get only their reply, whose delay is what slows a sender down.
 //!
 //! Invariant: the promised events are the first in the queue, and neither a leave nor a stop drops them.
@@ -17,10 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::{CommandError, Reply};
 use crate::api::io::RequestId;
-use crate::api::open::Note;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::wire::{UserEvent, memberlist};
 
@@ -69,14 +67,15 @@ impl Outbox {
             });
             return;
         };
-        reply(ctx, id, Reply::Failed(error));
+        ctx.reply(id, Reply::Failed(error));
     }
 
     /// Promises the events that wait, up to the limit.
     pub(super) fn promise(&mut self, ctx: &mut Ctx<'_>) {
         let first = self.commands.iter().take(limits::EVENTS_PROMISED_MAX);
-        let ids = first.skip(self.promised).map(|it| it.id);
-        ctx.notes.extend(ids.map(Note::EventHeld));
+        for queued in first.skip(self.promised) {
+            ctx.reply(queued.id, Reply::EventHeld);
+        }
         self.promised = self.commands.len().min(limits::EVENTS_PROMISED_MAX);
     }
 

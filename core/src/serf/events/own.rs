@@ -24,8 +24,9 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
+use crate::api::contact::Contact;
 use crate::api::event::Status;
-use crate::api::open::{Contact, Note};
+use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -254,7 +255,7 @@ impl OwnEvents {
         self.check.end();
         self.warn(ctx);
         if !self.is_all_confirmed() && self.expects_confirmation(ctx) {
-            ctx.notes.push(Note::Unconfirmed);
+            ctx.log(Log::Unconfirmed);
         }
         self.unconfirmed.clear();
     }
@@ -296,7 +297,7 @@ impl OwnEvents {
     pub(super) fn warn(&mut self, ctx: &mut Ctx<'_>) {
         if let Some(TooOld { count, first, last }) = self.too_old.take() {
             self.next_warning = ctx.now + WARNING_INTERVAL;
-            ctx.notes.push(Note::TooOld(count, first, last));
+            ctx.log(Log::TooOld(count, first, last));
         }
     }
 

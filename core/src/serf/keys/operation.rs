@@ -23,7 +23,6 @@ use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Name;
-use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::wire::Filter;
 
@@ -199,12 +198,12 @@ impl KeyOperation {
         if !self.outcome.missing.is_empty() {
             ctx.log(Log::KeysUnanswered(self.outcome.missing.clone()));
         }
-        reply(ctx, self.id, Reply::Keys(Box::new(self.outcome)));
+        ctx.reply(self.id, Reply::Keys(Box::new(self.outcome)));
     }
 
     /// Replies that the query could not be sent.
     pub(in crate::serf) fn fail(self, ctx: &mut Ctx<'_>, error: CommandError) {
-        reply(ctx, self.id, Reply::Failed(error));
+        ctx.reply(self.id, Reply::Failed(error));
     }
 }
 

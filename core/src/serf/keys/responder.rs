@@ -20,8 +20,8 @@ use zeroize::Zeroizing;
 use super::payload::{KeyAnswer, read_request, write_answer};
 use crate::api::command::CommandError;
 use crate::api::io::{Persist, PersistError, PersistId};
+use crate::api::log::KeyChange;
 use crate::api::log::Log;
-use crate::api::open::{KeyChange, Note};
 use crate::api::phrases::{NoKeyring, TruncatedKeys, WithoutKeyringFile};
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
@@ -118,8 +118,11 @@ impl Change {
         if keys != *ctx.keyring
             && let (Some(change), Some(key)) = (self.task.change(), &self.key)
         {
-            let note = Note::KeyChanged(change, key.fingerprint(), self.asker.clone());
-            ctx.notes.push(note);
+            ctx.log(Log::KeyChanged(
+                change,
+                key.fingerprint(),
+                self.asker.clone(),
+            ));
         }
         ctx.keyring.adopt(keys);
     }
@@ -250,13 +253,9 @@ fn answer(result: Result<(), String>) -> Box<[u8]> {
 }
 
 /// Returns what a response to the list query with this `payload` says about the keyring file.
-pub(in crate::serf) fn storage_remark(
-    ctx: &Ctx<'_>,
-    payload: &[u8],
-    is_embedded: bool,
-) -> Option<WithoutKeyringFile> {
+pub(in crate::serf) fn storage_remark(ctx: &Ctx<'_>, payload: &[u8]) -> Option<WithoutKeyringFile> {
     let is_asked = read_request(payload).is_some_and(|key| *key == ASK_FOR_STATUS);
-    (is_asked && !ctx.config.serf.keyring_file).then_some(if is_embedded {
+    (is_asked && !ctx.config.serf.keyring_file).then_some(if !ctx.config.is_standalone {
         WithoutKeyringFile::Embedded
     } else {
         WithoutKeyringFile::Agent

@@ -1,4 +1,4 @@
-//! Tells a member that others had declared it failed ([`Note::DeclaredFailed`]).
+//! Tells a member that others had declared it failed ([`Event::DeclaredFailed`]).
 //!
 //! The others may have taken over the work of a member that was frozen or cut off. That member
 //! rarely receives the `dead` message: it usually refutes a suspicion, and is alive again without
@@ -17,7 +17,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::open::{Contact, Note};
+use crate::api::contact::Contact;
+use crate::api::event::Event;
+use crate::api::log::Log;
 use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::rng::Purpose;
@@ -123,7 +125,8 @@ impl Declared {
             .is_none_or(|at| at + stragglers < failed_at);
         if ctx.is_member() && is_new {
             self.reported_at = Some(ctx.now);
-            ctx.notes.push(Note::DeclaredFailed);
+            ctx.log(Log::DeclaredFailed);
+            ctx.emit(Event::DeclaredFailed);
         }
     }
 }

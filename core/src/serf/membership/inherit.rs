@@ -35,7 +35,7 @@ use super::reap;
 use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::forget_after;
-use crate::api::open::Note;
+use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -290,7 +290,7 @@ impl Serf {
         }
         if !learned.is_empty() {
             self.contacts.arm_reconnect(ctx);
-            ctx.notes.push(Note::Inherited(informant.clone(), learned));
+            ctx.log(Log::Inherited(informant.clone(), learned));
         }
     }
 

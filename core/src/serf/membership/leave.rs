@@ -33,9 +33,9 @@ use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Name;
+use crate::serf::Serf;
 use crate::serf::contacts::Contacts;
 use crate::serf::intent::announce_join;
-use crate::serf::{Serf, reply};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
 use crate::state::timer::Timer;
@@ -82,13 +82,13 @@ impl Serf {
     ) {
         match *ctx.phase {
             Phase::Left if self.leave.is_none() => {
-                reply(ctx, id, Reply::Left);
+                ctx.reply(id, Reply::Left);
                 return;
             }
             // An earlier leave is in progress. If the phase is already `Left`, that leave is
             // waiting for its snapshot record to be written.
             Phase::Leaving | Phase::Left => {
-                reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
+                ctx.reply(id, Reply::Failed(CommandError::LeaveInProgress));
                 return;
             }
             Phase::Alive => *ctx.phase = Phase::Leaving,
@@ -268,7 +268,7 @@ impl Serf {
         {
             // The agent may stop after the reply, so emit this node's own leave event first.
             self.coalescer.flush(ctx);
-            reply(ctx, leave.request, Reply::Left);
+            ctx.reply(leave.request, Reply::Left);
         }
     }
 
@@ -285,18 +285,18 @@ impl Serf {
         // huge name is not buffered.
         if node.as_bytes().len() > limits::NAME_BYTES_MAX {
             ctx.count_dropped("names of members to leave", limits::NAME_BYTES_MAX, 1);
-            reply(ctx, id, Reply::ForceLeft);
+            ctx.reply(id, Reply::ForceLeft);
             return;
         }
         // If the name is this node's own, send nothing. Serf broadcasts the leave and refutes it at
         // once, but that refutation can be lost.
         if node == ctx.config.name && ctx.is_member() {
-            reply(ctx, id, Reply::ForceLeft);
+            ctx.reply(id, Reply::ForceLeft);
             return;
         }
         let on_timeout = Reply::Failed(CommandError::ForceLeaveTimedOut);
         let Some(number) = self.waits.begin(ctx, id, Reply::ForceLeft, on_timeout) else {
-            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            ctx.reply(id, Reply::Failed(CommandError::Busy));
             return;
         };
         let intent = Intent {
@@ -324,7 +324,7 @@ impl Serf {
     pub(in crate::serf) fn rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
         // Refuse also if the leave is still waiting for its snapshot record to be written.
         if *ctx.phase != Phase::Left || self.leave.is_some() {
-            reply(ctx, id, Reply::Failed(CommandError::NotLeft));
+            ctx.reply(id, Reply::Failed(CommandError::NotLeft));
             return;
         }
         *ctx.phase = Phase::Alive;
@@ -336,6 +336,6 @@ impl Serf {
         }
         announce_join(ctx);
         self.contacts.resume(ctx);
-        reply(ctx, id, Reply::Rejoined);
+        ctx.reply(id, Reply::Rejoined);
     }
 }

@@ -16,7 +16,7 @@
 //!
 //! - At most [`limits::RELEASES_ASKED_MAX`] datagrams are sent per [`ATTEMPT_INTERVAL`]. Rounds that have
 //!   begun come first.
-//! - Each [`Request::FindReleases`](crate::Request::FindReleases) gets one [`Note::ReleasesFound`], or is refused.
+//! - Each [`Command::FindReleases`](crate::Command::FindReleases) gets one [`Reply::ReleasesFound`], or is refused.
 //! - A member gets at most [`ATTEMPTS`] datagrams per [`refresh_interval`] and incarnation, however
 //!   many clients ask.
 //! - The last result stays if the member fails or leaves, unless there is a sign of a restart in
@@ -33,14 +33,14 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::config::{Config, Wire};
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
-use crate::api::open::{MemberDetails, Note, Release};
+use crate::api::member_details::MemberDetails;
+use crate::api::member_details::Release;
 use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Incarnation, Name, SeqNo};
-use crate::serf::reply;
 use crate::serf::transport::control::{Control, MemberControl, ReleaseAnswer};
 use crate::state::address_budget::{AddressBudget, Listing};
 use crate::state::ctx::{Ctx, To};
@@ -189,7 +189,7 @@ impl Releases {
         mut names: Vec<Name>,
     ) {
         if self.requests.len() >= limits::RELEASE_REQUESTS_MAX {
-            return reply(ctx, id, Reply::Failed(CommandError::Busy));
+            return ctx.reply(id, Reply::Failed(CommandError::Busy));
         }
         names.truncate(limits::RELEASES_FOUND_MAX);
         self.ask(ctx, swim, clock, &names);
@@ -247,7 +247,7 @@ impl Releases {
             let is_over = |name: &mut Name| !self.is_running(ctx.now, ctx.config, name);
             while request.names.pop_if(is_over).is_some() {}
             if request.names.is_empty() || ctx.now >= request.deadline {
-                ctx.notes.push(Note::ReleasesFound(request.id));
+                ctx.reply(request.id, Reply::ReleasesFound);
             } else {
                 self.requests.push(request);
             }

@@ -35,7 +35,6 @@ use crate::api::event::{Event, MemberEventKind, Status};
 use crate::api::forget_after;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
-use crate::api::open::Note;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
@@ -207,7 +206,8 @@ impl Serf {
         };
         if ctx.table.past.inherited.contains_key(&info.name) {
             if kind == MemberEventKind::Reap && info.status == Status::Left {
-                ctx.notes.push(Note::InheritedReaped(info.into()));
+                ctx.log(Log::InheritedReaped(info.name.clone()));
+                ctx.emit(Event::InheritedReaped(info));
             }
             return;
         }
@@ -265,7 +265,7 @@ fn check_own_tags(ctx: &mut Ctx<'_>, slot: Slot) {
         && let Some(value) = tags::value(&ctx.table.own().identity.meta, forget_after::TAG)
         && forget_after::parse(value).is_none()
     {
-        ctx.notes.push(Note::InvalidForgetAfter(value.into()));
+        ctx.log(Log::InvalidForgetAfter(value.into()));
     }
 }
 

@@ -11,7 +11,7 @@ use crate::serf::contacts::Contacts;
 use crate::serf::contacts::former::FormerMembers;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
-use crate::state::stable::{StableDelivery, StableExpiries, StableJoins, StableSerf};
+use crate::state::stable::{StableExpiries, StableSerf};
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 
@@ -25,24 +25,6 @@ pub(crate) fn save(serf: &Serf) -> StableSerf {
         events,
         held_events,
         queries: serf.queries.seen().save(),
-    }
-}
-
-/// Returns the options for events and runs, and whether this node has had its first push/pull.
-pub(crate) const fn save_delivery(serf: &Serf) -> StableDelivery {
-    StableDelivery {
-        replay: serf.events.past().replays(),
-        direct_send: serf.direct.is_enabled(),
-        accept_runs: serf.runs.offers.accepts_runs,
-        run_handlers: serf.runs.offers.has_handlers,
-        has_contact: serf.events.past().has_contact(),
-    }
-}
-
-/// Returns the settings of joins that are not part of the configuration.
-pub(crate) const fn save_joins(serf: &Serf) -> StableJoins {
-    StableJoins {
-        bind_port: serf.contacts.bind_port(),
     }
 }
 

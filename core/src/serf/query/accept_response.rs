@@ -11,7 +11,6 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::base::limits;
-use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::wire::{QueryResponse, memberlist};
 
@@ -25,8 +24,8 @@ impl Queries {
         payload: Box<[u8]>,
     ) {
         match self.try_respond(ctx, key, payload) {
-            Ok(()) => reply(ctx, id, Reply::Responded),
-            Err(error) => reply(ctx, id, Reply::Failed(error)),
+            Ok(()) => ctx.reply(id, Reply::Responded),
+            Err(error) => ctx.reply(id, Reply::Failed(error)),
         }
     }
 

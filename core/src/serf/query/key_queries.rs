@@ -21,7 +21,6 @@ use crate::base::types::Name;
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::keys::payload::write_request;
 use crate::serf::keys::responder::{self, Change, Handled, KeyQuery, KeyTask};
-use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::state::query_queue::default_timeout;
 use crate::state::timer::Timer;
@@ -37,7 +36,7 @@ impl Queries {
         request: KeyRequest,
     ) {
         if self.key_operations.len() >= limits::KEY_REQUESTS_MAX {
-            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            ctx.reply(id, Reply::Failed(CommandError::Busy));
             return;
         }
         self.key_operations
@@ -214,7 +213,7 @@ impl Queries {
 
     /// Responds with as many of this node's keys as fit.
     fn list_keys(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, payload: &[u8]) {
-        let storage = responder::storage_remark(ctx, payload, self.is_embedded);
+        let storage = responder::storage_remark(ctx, payload);
         for answer in responder::lists(ctx, storage) {
             match self.send_response(ctx, origin, answer) {
                 // Try again with one key fewer.

@@ -5,8 +5,8 @@ use super::give_up::Outage;
 use super::message::{Message, Nonce};
 use super::select::has_left;
 use super::transport::{Transport, fits};
+use crate::api::contact::Contact;
 use crate::api::event::QueryKey;
-use crate::api::open::Contact;
 use crate::api::phrases::NotAlive;
 use crate::api::run::RunUpdate;
 use crate::api::why::Reason;
@@ -72,7 +72,7 @@ impl Env<'_, '_, '_> {
     }
 
     pub(super) fn update(&mut self, update: RunUpdate) {
-        self.shared.update(self.ctx.notes, update);
+        self.shared.update(self.ctx, update);
     }
 
     pub(super) fn ask(&mut self, message: Message) {

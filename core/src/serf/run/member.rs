@@ -13,7 +13,7 @@
 //!   it or when it expires. An `Ended` run may also have to make room for a new offer.
 //! - Polls do not postpone the expiry of a `Ready` run. Such a run blocks the driver's queue, and
 //!   must not do so for long.
-//! - When the core drops or declines a run in the driver's queue, it sends [`Note::RunWithdrawn`].
+//! - When the core drops or declines a run in the driver's queue, it sends [`RunStep::Withdrawn`].
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -27,9 +27,11 @@ use super::patience;
 use super::restart::{is_poll_key, poll_key};
 use super::transport::{Transport, fits};
 use crate::api::command::CommandError;
-use crate::api::config::SwimConfig;
+use crate::api::config::{DeliveryConfig, SwimConfig};
 use crate::api::event::{Event, QueryEvent, QueryKey};
-use crate::api::open::{Note, Options};
+use crate::api::io::Output;
+use crate::api::log::Log;
+use crate::api::run::RunStep;
 use crate::api::run::{
     InheritedHandlers, InheritedRun, RunId, RunOffer, RunResult, RunStatus, is_run_name,
 };
@@ -90,11 +92,22 @@ fn keep_until(now: Time, config: &SwimConfig) -> Time {
     now + patience(config).saturating_mul(3)
 }
 
+/// Logs a step of a run, and passes it to a driver that has handlers.
+fn tell_driver(ctx: &mut Ctx<'_>, step: RunStep, offer: RunOffer) {
+    ctx.log(match step {
+        RunStep::Offered => Log::RunOffered(offer.title()),
+        RunStep::Confirmed => Log::RunConfirmed(offer.title()),
+        RunStep::Withdrawn => Log::RunWithdrawn(offer.title()),
+    });
+    let offer = Box::new(offer);
+    ctx.out.push(Output::Run { step, offer });
+}
+
 impl Offers {
-    pub(super) const fn new(options: &Options) -> Self {
+    pub(super) const fn new(config: DeliveryConfig) -> Self {
         Self {
-            accepts_runs: options.accept_runs,
-            has_handlers: options.run_handlers,
+            accepts_runs: config.accept_runs,
+            has_handlers: config.run_handlers,
             blocker: None,
             accepted: Vec::new(),
             inherited: Vec::new(),
@@ -121,7 +134,7 @@ impl Offers {
     ) {
         // A `Release` gets no answer, so handle it before checking the rate limit for answers.
         if let Message::Release = message {
-            self.drop_where(ctx.notes, |it| it.offer.id == id && !it.is_running());
+            self.drop_where(ctx, |it| it.offer.id == id && !it.is_running());
             return;
         }
         if from != ctx.config.name && !net.may_react(ctx, &from) {
@@ -216,7 +229,7 @@ impl Offers {
             self.accepted.remove(oldest);
         }
         if self.has_handlers {
-            ctx.notes.push(Note::RunOffered(Box::new(offer.clone())));
+            tell_driver(ctx, RunStep::Offered, offer.clone());
         }
         self.accepted.push(Accepted {
             expires: Some(keep_until(ctx.now, &ctx.config.swim).min(offer.until)),
@@ -302,8 +315,7 @@ impl Offers {
                 Message::Declined(leaving()),
             );
             if self.has_handlers {
-                ctx.notes
-                    .push(Note::RunWithdrawn(Box::new(run.offer.clone())));
+                tell_driver(ctx, RunStep::Withdrawn, run.offer.clone());
             }
         }
     }
@@ -341,12 +353,11 @@ impl Offers {
             let offer = run.offer.clone();
             self.accepted.retain(|it| it.offer.id != id);
             net.answer(ctx, &offer.from, id, Message::Declined(result.clone()));
-            ctx.notes.push(Note::RunEnded(Box::new((offer, result))));
+            ctx.log(Log::RunEnded(offer.title(), result.into()));
             return;
         };
         result.duration = ctx.now.since(started);
-        let ended = (run.offer.clone(), result.summary());
-        ctx.notes.push(Note::RunEnded(Box::new(ended)));
+        ctx.log(Log::RunEnded(run.offer.title(), result.summary().into()));
         run.state = State::Ended { result, fetches: 0 };
         let round_trip = ctx.round_trip_to(&run.offer.from);
         run.crossed_until = ctx.now + round_trip.min(ctx.config.swim.probe_interval);
@@ -432,13 +443,13 @@ impl Offers {
                 RunResult::new(RunStatus::Unknown, reason),
             );
         }
-        self.drop_where(ctx.notes, is_due);
+        self.drop_where(ctx, is_due);
     }
 
-    fn drop_where(&mut self, notes: &mut Vec<Note>, is_dropped: impl Fn(&Accepted) -> bool) {
+    fn drop_where(&mut self, ctx: &mut Ctx<'_>, is_dropped: impl Fn(&Accepted) -> bool) {
         for run in self.accepted.extract_if(.., |it| is_dropped(it)) {
             if self.has_handlers && run.is_waiting() {
-                notes.push(Note::RunWithdrawn(Box::new(run.offer)));
+                tell_driver(ctx, RunStep::Withdrawn, run.offer);
             }
         }
     }
@@ -486,7 +497,11 @@ impl Accepted {
                 payload: offer.payload.clone(),
             }));
         }
-        ctx.notes.push(Note::RunConfirmed(Box::new(offer)));
+        if has_handlers {
+            tell_driver(ctx, RunStep::Confirmed, offer);
+        } else {
+            ctx.log(Log::RunConfirmed(offer.title()));
+        }
     }
 
     /// Handles a poll: postpones the expiry of a `Queued` or `Ended` run, and reports the state.

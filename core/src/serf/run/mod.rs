@@ -50,10 +50,10 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::SwimConfig;
+use crate::api::command::Reply;
+use crate::api::config::{DeliveryConfig, SwimConfig};
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
-use crate::api::open::{Note, Options};
 use crate::api::run::{Run, RunError, RunId, RunUpdate};
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -87,17 +87,12 @@ const fn patience(config: &SwimConfig) -> Duration {
     config.probe_interval.saturating_mul(5)
 }
 
-/// Reports the progress of a run to the driver.
-fn update(notes: &mut Vec<Note>, request: RequestId, update: RunUpdate) {
-    notes.push(Note::Run(request, Box::new(update)));
-}
-
 impl Runs {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(super) fn new(config: DeliveryConfig) -> Self {
         Self {
             asked: Vec::new(),
             pace: Pace::default(),
-            offers: Offers::new(options),
+            offers: Offers::new(config),
         }
     }
 
@@ -130,7 +125,7 @@ impl Runs {
         let Selection { members, left } = match selection {
             Ok(selection) => selection,
             Err(error) => {
-                update(ctx.notes, request, RunUpdate::Refused(error));
+                ctx.reply(request, Reply::Run(RunUpdate::Refused(error)));
                 return;
             }
         };
@@ -142,9 +137,9 @@ impl Runs {
             process: net.process(),
             inherited: self.offers.inherited().to_vec(),
         };
-        update(ctx.notes, request, selected);
+        ctx.reply(request, Reply::Run(selected));
         if run.dry_run {
-            update(ctx.notes, request, RunUpdate::Done);
+            ctx.reply(request, Reply::Run(RunUpdate::Done));
             return;
         }
         if is_full && let Some(oldest) = abandoned {
@@ -165,7 +160,7 @@ impl Runs {
         for run in &mut self.asked {
             run.stop(ctx, net, "the asking agent is stopping");
             if run.shared.run.wait_for_restart.is_some() {
-                run.shared.update(ctx.notes, RunUpdate::AskerStops);
+                run.shared.update(ctx, RunUpdate::AskerStops);
             }
         }
     }
@@ -322,7 +317,7 @@ impl Runs {
         }
         for mut run in self.asked.extract_if(.., |run| run.is_over()) {
             run.report_latecomers(ctx);
-            run.shared.update(ctx.notes, RunUpdate::Done);
+            run.shared.update(ctx, RunUpdate::Done);
         }
         let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));
         let asked = asked.min().map(|at| self.pace.delay(ctx.now, at));

@@ -27,7 +27,6 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::io::{Persist, PersistError, PersistId, RequestId};
 use crate::base::limits;
 use crate::base::types::{Meta, Tags};
-use crate::serf::reply;
 use crate::serf::transport::waits::Waits;
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::Ctx;
@@ -96,7 +95,7 @@ impl TagChanges {
         }
         // The change that is being written counts towards the limit.
         if self.queue.len().saturating_add(1) >= limits::PERSISTS_MAX {
-            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            ctx.reply(id, Reply::Failed(CommandError::Busy));
             return;
         }
         self.queue.push_back(Queued {
@@ -117,7 +116,7 @@ impl TagChanges {
         let meta = match ctx.config.encode_tags(&tags) {
             Ok(meta) => meta,
             Err(costs) => {
-                reply(ctx, id, Reply::Failed(CommandError::TagsTooLong(costs)));
+                ctx.reply(id, Reply::Failed(CommandError::TagsTooLong(costs)));
                 return;
             }
         };
@@ -152,11 +151,7 @@ impl TagChanges {
             Ok(()) => announce(ctx, swim, waits, request, meta),
             Err(PersistError(why)) => {
                 apply_unsaved(ctx, swim, meta);
-                reply(
-                    ctx,
-                    request,
-                    Reply::Failed(CommandError::NotKept(why.clone())),
-                );
+                ctx.reply(request, Reply::Failed(CommandError::NotKept(why.clone())));
             }
         }
         // Begin the queued changes in order until one starts a write. A change that is refused
@@ -196,27 +191,27 @@ fn apply_unsaved(ctx: &mut Ctx<'_>, swim: &mut Swim, meta: Meta) {
 /// the command cannot wait.
 fn announce(ctx: &mut Ctx<'_>, swim: &mut Swim, waits: &mut Waits, id: RequestId, meta: Meta) {
     if ctx.table.own().identity.meta == meta {
-        reply(ctx, id, Reply::TagsSet);
+        ctx.reply(id, Reply::TagsSet);
         return;
     }
     // During a leave, set the tags only locally, because broadcasting them takes an `alive`
     // message, which would undo the leave.
     if swim.is_leaving() {
         set_own_meta(ctx, meta);
-        reply(ctx, id, Reply::TagsSet);
+        ctx.reply(id, Reply::TagsSet);
         return;
     }
     // The tags are set even if the broadcast is slow, so a timeout is a success too.
     let number = waits.begin(ctx, id, Reply::TagsSet, Reply::TagsSet);
     if number.is_none() && !ctx.config.serf.tags_file {
-        reply(ctx, id, Reply::Failed(CommandError::Busy));
+        ctx.reply(id, Reply::Failed(CommandError::Busy));
         return;
     }
     swim.update(ctx, meta, number.map(Waiter::Command));
     let Some(number) = number else {
         // Too many commands are waiting. It is too late to refuse, because the tags file already
         // has the change, and a restart would apply it.
-        reply(ctx, id, Reply::TagsSet);
+        ctx.reply(id, Reply::TagsSet);
         return;
     };
     if !ctx.table.has_live_others() {

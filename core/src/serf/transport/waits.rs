@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::Reply;
 use crate::api::io::RequestId;
 use crate::base::limits;
-use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
@@ -62,14 +61,14 @@ impl Waits {
     /// Answers a command whose broadcast has ended.
     pub(in crate::serf) fn complete(&mut self, ctx: &mut Ctx<'_>, number: u64) {
         if let Some(wait) = self.remove(ctx.timers, number) {
-            reply(ctx, wait.request, wait.on_complete);
+            ctx.reply(wait.request, wait.on_complete);
         }
     }
 
     /// Answers a command whose broadcast takes too long. The broadcast itself continues.
     pub(in crate::serf) fn time_out(&mut self, ctx: &mut Ctx<'_>, number: u64) {
         if let Some(wait) = self.remove(ctx.timers, number) {
-            reply(ctx, wait.request, wait.on_timeout);
+            ctx.reply(wait.request, wait.on_timeout);
         }
     }
 

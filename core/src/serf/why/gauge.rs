@@ -28,7 +28,7 @@ use crate::base::faults::PAUSE_MIN;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::GossipAddr;
-use crate::diagnosis::survey::{Link, MUTE_MIN, Mark};
+use crate::findings::survey::{Link, MUTE_MIN, Mark};
 use crate::state::evidence::Tcp;
 use crate::state::round_trips::with_margin;
 

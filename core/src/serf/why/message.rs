@@ -19,7 +19,7 @@ use crate::api::why::{Failure, SendError, Trouble};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
-use crate::diagnosis::survey::{Link, Mark, Own};
+use crate::findings::survey::{Link, Mark, Own};
 use crate::serf::transport::carrier::carrier;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::{Restarts, UnreadableHost};

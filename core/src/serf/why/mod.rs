@@ -54,10 +54,9 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
-use crate::diagnosis::diagnose;
-use crate::diagnosis::survey::Subject;
+use crate::findings::diagnose;
+use crate::findings::survey::Subject;
 use crate::serf::contacts::Contacts;
-use crate::serf::reply;
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Table;
 use crate::state::timer::Timer;
@@ -118,7 +117,7 @@ impl Why {
         focus: Option<Name>,
     ) {
         if self.is_busy(ctx.table, focus.as_ref()) {
-            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            ctx.reply(id, Reply::Failed(CommandError::Busy));
             return;
         }
         if self.inquiry.is_none() {
@@ -219,11 +218,7 @@ impl Why {
             .collect();
         let survey = inquiry.finish(ctx, swim, contacts, &named);
         for WaitingCommand { id, focus } in commands {
-            reply(
-                ctx,
-                id,
-                Reply::Why(Box::new(diagnose(&survey, focus.as_ref()))),
-            );
+            ctx.reply(id, Reply::Why(Box::new(diagnose(&survey, focus.as_ref()))));
         }
     }
 

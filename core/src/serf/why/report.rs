@@ -6,7 +6,7 @@ use super::exam::Exam;
 use super::message::{Id, LinkTo, Part};
 use crate::api::why::{Cause, Reason, SendError};
 use crate::base::time::Time;
-use crate::diagnosis::survey::{Mark, Own, RECENT};
+use crate::findings::survey::{Mark, Own, RECENT};
 use crate::state::ctx::Ctx;
 use crate::state::evidence::Evidence;
 use crate::state::members::Table;

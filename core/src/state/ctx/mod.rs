@@ -14,12 +14,12 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::command::Reply;
 use crate::api::config::Config;
 use crate::api::event::Event;
-use crate::api::io::{Output, Persist, PersistId};
+use crate::api::io::{Output, Persist, PersistId, RequestId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
-use crate::api::open::Note;
 use crate::api::why::Cause;
 use crate::base::coordinate::{Coordinate, Vivaldi};
 use crate::base::identity::Interner;
@@ -32,6 +32,7 @@ use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::state::evidence::Evidence;
 use crate::state::members::{Draw, Member, Table};
+use crate::state::owed::Owed;
 use crate::state::queues::Queues;
 use crate::state::round_trips::RoundTrips;
 use crate::state::snapshot_lines::SnapshotLines;
@@ -60,8 +61,6 @@ pub(crate) struct Ctx<'a> {
     pub(crate) snapshot: &'a mut SnapshotLines,
     pub(crate) evidence: &'a mut Evidence,
     pub(crate) out: &'a mut Vec<Output>,
-    pub(crate) measured: &'a mut Vec<Measurement>,
-    pub(crate) notes: &'a mut Vec<Note>,
 }
 
 /// This node's own state as a member.
@@ -110,6 +109,12 @@ impl Ctx<'_> {
         self.out.push(Output::Event(Box::new(event)));
     }
 
+    /// Answers a command.
+    pub(crate) fn reply(&mut self, id: RequestId, reply: Reply) {
+        let reply = Box::new(reply);
+        self.out.push(Output::Reply { id, reply });
+    }
+
     pub(crate) fn log(&mut self, log: Log) {
         self.out.push(Output::Log(Box::new(log)));
     }
@@ -129,9 +134,11 @@ impl Ctx<'_> {
         }
     }
 
-    /// Records a measurement for the program's metrics.
+    /// Emits a measurement for the program's metrics.
     pub(crate) fn measure(&mut self, measurement: Measurement) {
-        self.measured.push(measurement);
+        if self.config.measure {
+            self.out.push(Output::Measurement(measurement));
+        }
     }
 
     /// Counts items that were dropped because of `limit`. Logging is rate-limited for each `what`.
@@ -213,6 +220,7 @@ impl Ctx<'_> {
             id,
             record: Box::new(record),
         });
+        self.await_answer(Owed::Write(id));
         id
     }
 }

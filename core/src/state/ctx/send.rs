@@ -469,8 +469,11 @@ impl Ctx<'_> {
         if self.queues.scratch.picked.is_empty() {
             return;
         }
-        let lengths = self.queues.picked_serf_messages().map(<[u8]>::len);
-        self.measured.extend(lengths.map(Measurement::SerfSent));
+        if self.config.measure {
+            let lengths = self.queues.picked_serf_messages().map(<[u8]>::len);
+            let sent = lengths.map(Measurement::SerfSent);
+            self.out.extend(sent.map(Output::Measurement));
+        }
         if transmission == Transmission::Counted {
             let limit = retransmit_limit(self.config.swim.retransmit_mult, self.cluster_size());
             self.queues.count_picked(limit);

@@ -3,9 +3,10 @@
 use std::assert_matches;
 use std::net::Ipv6Addr;
 
+use villein_core::diagnosis::Encoding;
+use villein_core::error::ConfigError;
 use villein_core::internal::msgpack::{Dialect, Writer};
 use villein_core::internal::wire::{native, seal_stream};
-use villein_core::{ConfigError, Encoding};
 
 use crate::*;
 

@@ -1,6 +1,6 @@
 //! Memory limit for the lists of one push/pull, at the limit and above it, in both encodings.
 
-use villein_core::Encoding;
+use villein_core::diagnosis::Encoding;
 use villein_core::internal::limits::{self, PUSH_PULL_ALLOCATED_MAX};
 use villein_core::internal::wire::memberlist::Progress;
 use villein_core::internal::wire::{EventsAt, Fired, Pieces, open_stream, seal_stream};

@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use villein_core::JoinError;
+use villein_core::error::JoinError;
 use villein_core::internal::wire::{memberlist, native};
 
 use crate::*;

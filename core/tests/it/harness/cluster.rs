@@ -24,8 +24,8 @@ enum Arrival {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Option<Node>>,
     pub(crate) now: Time,
-    /// The options of nodes that start from now on.
-    pub(crate) options: Options,
+    /// The delivery of nodes that start from now on.
+    pub(crate) delivery: DeliveryConfig,
     /// The snapshot files by node name. Only nodes with an entry get their writes confirmed.
     pub(crate) snapshots: BTreeMap<Name, Vec<u8>>,
     pub(crate) observed: Observed,
@@ -46,7 +46,7 @@ impl Cluster {
         let mut cluster = Self {
             nodes: Vec::new(),
             now: Time::ZERO,
-            options: Options::default(),
+            delivery: DeliveryConfig::default(),
             snapshots: BTreeMap::new(),
             observed: Observed::default(),
             faults: Faults::default(),
@@ -103,6 +103,7 @@ impl Cluster {
     fn start_named(&mut self, number: usize, name: Name, seed: u64) {
         let mut config = Config {
             name,
+            delivery: self.delivery,
             ..config(number, Profile::Lan)
         };
         (self.change)(&mut config);
@@ -111,10 +112,8 @@ impl Cluster {
             snapshot: self.snapshots.get(&config.name).map(|it| it[..].into()),
             ..Saved::default()
         };
-        self.nodes[number] = Some(
-            Node::with_options(config, &self.options, seed, self.now, saved)
-                .expect("a valid configuration"),
-        );
+        self.nodes[number] =
+            Some(Node::new(config, seed, self.now, saved).expect("a valid configuration"));
         self.give(number, Stimulus::Tick);
     }
 
@@ -273,7 +272,7 @@ impl Cluster {
                 .nodes
                 .iter()
                 .enumerate()
-                .filter_map(|(number, node)| Some((node.as_ref()?.next_deadline()?.at, number)))
+                .filter_map(|(number, node)| Some((node.as_ref()?.next_deadline()?, number)))
                 .min();
             let next = arrival.into_iter().chain(deadline.map(|(at, _)| at)).min();
             let Some(next) = next.filter(|&next| next <= end) else {
@@ -324,32 +323,15 @@ impl Cluster {
         self.handled(number, outputs);
     }
 
-    pub(crate) fn request(&mut self, number: usize, request: Request) -> RequestId {
-        self.requests += 1;
-        let (id, node) = (RequestId(self.requests), self.nodes[number].as_mut());
-        let outputs = node.expect("it runs").request(self.now, id, request);
-        self.handled(number, outputs);
-        id
+    pub(crate) fn report(&mut self, number: usize, report: Report) {
+        self.give(number, Stimulus::Report(report));
     }
 
     fn handled(&mut self, number: usize, outputs: Vec<Output>) {
         let node = self.nodes[number].as_ref().expect("it runs");
         self.checks.after_input(node, self.now);
-        let notes = node.notes().to_vec();
         for output in outputs {
             self.perform(number, output);
-        }
-        for note in notes {
-            let Note::SendFromNewPort(to, bytes) = note else {
-                self.observed.notes.push(NoteRecord { node: number, note });
-                continue;
-            };
-            let is_open = |&peer: &usize| !self.faults.drops_datagram_from_new_port(peer);
-            if let Some(peer) = self.reach(number, to).filter(is_open) {
-                let from = SocketAddr::new(addr(number).ip(), 50_000);
-                self.send(peer, Arrival::Datagram { from, bytes });
-            }
-            self.request(number, Request::SentFromNewPort(to));
         }
     }
 
@@ -376,6 +358,9 @@ impl Cluster {
                 }
             }
             Output::Stream { id, action, .. } => self.stream(number, id, action),
+            Output::Event(event) if is_notice(&event) => {
+                self.observed.notices.push((number, *event))
+            }
             Output::Event(event) => {
                 if let Event::Query(query) = &*event {
                     self.observed.queries.push(QueryRecord {
@@ -412,7 +397,20 @@ impl Cluster {
                     self.send(number, Arrival::Persisted(id));
                 }
             }
-            Output::Resolve { .. } => (),
+            Output::Run { step, offer } => self.observed.runs.push(RunRecord {
+                node: number,
+                step,
+                offer: *offer,
+            }),
+            Output::DatagramFromNewPort { to, bytes } => {
+                let is_open = |&peer: &usize| !self.faults.drops_datagram_from_new_port(peer);
+                if let Some(peer) = self.reach(number, to).filter(is_open) {
+                    let from = SocketAddr::new(addr(number).ip(), 50_000);
+                    self.send(peer, Arrival::Datagram { from, bytes });
+                }
+                self.report(number, Report::SentFromNewPort(to));
+            }
+            Output::Resolve { .. } | Output::Attempt { .. } | Output::Measurement(_) => (),
         }
     }
 

@@ -119,7 +119,16 @@ pub(crate) fn show(event: &Event) -> String {
             String::from_utf8_lossy(&query.name)
         ),
         Event::Shutdown(reason) => format!("shutdown {reason:?}"),
+        notice => format!("{notice:?}"),
     }
+}
+
+/// Returns `true` for the events that no handler gets.
+pub(crate) const fn is_notice(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Missed(_) | Event::Contact(_) | Event::DeclaredFailed | Event::InheritedReaped(_)
+    )
 }
 
 pub(crate) fn with_snapshot(config: &mut Config) {

@@ -9,7 +9,9 @@ pub(crate) struct Observed {
     /// The queries that were delivered as events.
     pub(crate) queries: Vec<QueryRecord>,
     pub(crate) logs: Vec<LogRecord>,
-    pub(crate) notes: Vec<NoteRecord>,
+    /// The events about a node itself, such as a change of its contact.
+    pub(crate) notices: Vec<(usize, Event)>,
+    pub(crate) runs: Vec<RunRecord>,
     pub(crate) replies: Vec<ReplyRecord>,
     /// The last reply to each command, by node and id.
     pub(crate) last_replies: BTreeMap<(usize, u64), Reply>,
@@ -43,10 +45,10 @@ pub(crate) struct LogRecord {
     pub(crate) log: Log,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct NoteRecord {
+pub(crate) struct RunRecord {
     pub(crate) node: usize,
-    pub(crate) note: Note,
+    pub(crate) step: RunStep,
+    pub(crate) offer: RunOffer,
 }
 
 pub(crate) struct ReplyRecord {

@@ -55,21 +55,20 @@ impl SingleNode {
 
     /// Returns a node with one proven peer that leaves its events and queries to gossip.
     pub(crate) fn gossiping(change: impl FnOnce(&mut Config)) -> Self {
-        let options = Options {
-            direct_send: false,
-            ..Options::default()
-        };
-        let mut single = Self::with_options(&options, change);
+        let mut single = Self::unstarted(|config| {
+            config.delivery.direct_send = false;
+            change(config);
+        });
         single.meet(1);
         single.out.clear();
         single
     }
 
     /// Returns a node that has had no input yet.
-    pub(crate) fn with_options(options: &Options, change: impl FnOnce(&mut Config)) -> Self {
+    pub(crate) fn unstarted(change: impl FnOnce(&mut Config)) -> Self {
         let (mut config, seed) = (config(0, Profile::Lan), Seed::simulated(1));
         change(&mut config);
-        let node = Node::with_options(config, options, seed, Time::ZERO, Saved::default());
+        let node = Node::new(config, seed, Time::ZERO, Saved::default());
         Self::running(node.expect("a valid configuration"), Time::ZERO)
     }
 
@@ -148,9 +147,9 @@ impl SingleNode {
         while let Some(deadline) = self
             .node
             .next_deadline()
-            .filter(|deadline| deadline.at <= end)
+            .filter(|deadline| *deadline <= end)
         {
-            self.now = deadline.at;
+            self.now = deadline;
             self.give(Stimulus::Tick);
         }
         self.now = end;
@@ -162,6 +161,10 @@ impl SingleNode {
             id: RequestId(1),
             command,
         });
+    }
+
+    pub(crate) fn report(&mut self, report: Report) {
+        self.give(Stimulus::Report(report));
     }
 
     pub(crate) fn stream(&mut self, id: StreamId, event: StreamEvent<'_>) {
@@ -192,6 +195,12 @@ impl SingleNode {
                 _ => None,
             });
         ids.collect()
+    }
+
+    pub(crate) fn has_logged(&self, log: &Log) -> bool {
+        self.out
+            .iter()
+            .any(|it| matches!(it, Output::Log(it) if **it == *log))
     }
 
     /// Returns the number of log messages that report dropped `what`.
@@ -322,7 +331,7 @@ impl SingleNode {
     pub(crate) fn events(&mut self) -> Vec<String> {
         let mut events = Vec::new();
         self.out.retain(|output| match output {
-            Output::Event(event) => {
+            Output::Event(event) if !is_notice(event) => {
                 events.push(show(event));
                 false
             }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use villein_core::diagnosis::SwimState;
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::{Ack, Mark, Message};
-use villein_core::{Backlog, Command, Event, Output, Reply, RequestId, Stimulus, SwimState};
+use villein_core::{Backlog, Command, Event, Output, Reply, Stimulus};
 
 use crate::harness::{SingleNode, addr, event, packet, query, query_message, unpack};
 
@@ -43,9 +44,7 @@ fn resume(single: &mut SingleNode, packets: &[Vec<Message>]) {
         };
         later.push(messages);
         if let Some(answers) = postponed.answers {
-            single
-                .out
-                .extend(single.node.request(single.now, RequestId(0), answers));
+            single.report(answers);
         }
     }
     single.now = now;

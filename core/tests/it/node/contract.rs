@@ -1,9 +1,9 @@
 //! Guarantees of the core: deterministic outputs, increasing deadlines, exact checkpoints and
 //! rejection of undecodable input.
 
+use villein_core::error::{ConfigError, RestoreError};
 use villein_core::internal::identity::Interner;
 use villein_core::internal::node::CHECKPOINT_VERSION;
-use villein_core::{ConfigError, RestoreError};
 
 use crate::*;
 
@@ -32,15 +32,7 @@ fn script(mut node: Node) -> Vec<Vec<Output>> {
 
 fn node(seed: u64, interner: &Interner) -> Node {
     let (config, seed) = (config(0, Profile::Lan), Seed::simulated(seed));
-    Node::new_in(
-        config,
-        &Options::default(),
-        seed,
-        Time::ZERO,
-        Saved::default(),
-        interner.clone(),
-    )
-    .expect("valid")
+    Node::new_in(config, seed, Time::ZERO, Saved::default(), interner.clone()).expect("valid")
 }
 
 #[test]
@@ -147,7 +139,7 @@ fn the_next_deadline_is_always_later_and_a_long_gap_fires_periodic_timers_once()
         single
             .node
             .next_deadline()
-            .is_some_and(|deadline| deadline.at > single.now)
+            .is_some_and(|deadline| deadline > single.now)
     );
 }
 
@@ -161,7 +153,7 @@ fn a_clock_that_goes_back_does_not_take_the_node_with_it() {
         single
             .node
             .next_deadline()
-            .is_some_and(|deadline| deadline.at > Time::from_millis(10_000))
+            .is_some_and(|deadline| deadline > Time::from_millis(10_000))
     );
 }
 

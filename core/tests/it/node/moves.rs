@@ -1,6 +1,6 @@
 //! A node that continues at a new address (`node/checkpoint/moved.rs`).
 
-use villein_core::RunStatus;
+use villein_core::run::RunStatus;
 
 use crate::serf::runs;
 use crate::*;
@@ -54,17 +54,17 @@ fn waiting_events_and_running_handlers_outlast_a_move() {
     let mut cluster = runs::cluster(4);
     runs::start(&mut cluster, &[3], |_| ());
     runs::ready(&mut cluster);
-    cluster.request(3, Request::PauseEvents);
+    cluster.report(3, Report::PauseEvents);
     cluster.command(0, send_event("waiting", b""));
     cluster.run(10 * MILLISECOND);
     assert_eq!(user_events(&cluster, &[3]), [""; 0]);
     cluster.move_node(3, 9);
-    cluster.request(9, Request::ResumeEvents);
+    cluster.report(9, Report::ResumeEvents);
     assert_eq!(user_events(&cluster, &[9]), ["waiting"]);
     cluster.run(3 * SECOND);
     let offer = runs::started(&cluster).remove(0).offer;
-    let result = villein_core::RunResult::new(RunStatus::Ok, "");
-    cluster.request(9, Request::RunEnded(offer.id, Box::new(result)));
+    let result = villein_core::run::RunResult::new(RunStatus::Ok, "");
+    cluster.report(9, Report::RunEnded(offer.id, Box::new(result)));
     cluster.run(10 * SECOND);
     assert_eq!(runs::results(&cluster), "n3 ok; done");
     assert_eq!(user_events(&cluster, &[3, 9]), ["waiting"]);

@@ -83,7 +83,7 @@ fn commands() -> Vec<Command> {
         Command::Key(KeyRequest::Use(bytes("0123456789abcdef"))),
         Command::Key(KeyRequest::Remove(bytes("0123456789abcdef"))),
         Command::Key(KeyRequest::List),
-        Command::EndQuery(RequestId(u64::MAX)),
+        Command::Ping(vec![name(1)]),
         Command::Stop,
     ]
 }
@@ -366,7 +366,7 @@ fn a_node_that_lives_again_puts_out_the_same() {
             stimulus,
         };
         writer.input(&input, &mut bytes);
-        writer.outputs(&node.handle(input), &[]);
+        writer.outputs(&node.handle(input));
     }
     writer.end(&mut bytes);
     let (head, mut reader) = Reader::open(&bytes).expect("a segment").expect("a head");
@@ -384,7 +384,7 @@ fn a_node_that_lives_again_puts_out_the_same() {
                 outputs.iter().for_each(|output| hash.output(output));
             }
             Entry::End { hash: end } => assert_eq!(end, hash.short()),
-            Entry::Cut | Entry::Request { .. } => panic!("the segment has only whole inputs"),
+            Entry::Cut => panic!("the segment has only whole inputs"),
         }
     }
     assert_eq!(again.checkpoint(), node.checkpoint());
@@ -400,5 +400,5 @@ fn a_changed_configuration_is_checked_as_a_new_one_is() {
     assert_eq!(changed.config().swim.gossip_nodes, 1);
     let refused =
         Node::restore_exact_with(&bytes, |config| config.swim.probe_interval = Duration::ZERO);
-    assert_matches!(refused, Err(villein_core::RestoreError::Config(_)));
+    assert_matches!(refused, Err(villein_core::error::RestoreError::Config(_)));
 }

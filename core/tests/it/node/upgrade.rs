@@ -1,6 +1,6 @@
 //! Checkpoints that another release restores. `dev/testing/releases/` has those of real releases.
 
-use villein_core::RestoreError;
+use villein_core::error::RestoreError;
 use villein_core::internal::node::CHECKPOINT_VERSION;
 
 use crate::*;

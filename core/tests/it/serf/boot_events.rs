@@ -4,12 +4,15 @@ use crate::*;
 
 /// Returns a node that has just been asked to send an event.
 fn booted(targets: &[&str]) -> SingleNode {
-    let mut single = SingleNode::with_options(&Options::default(), |config| {
+    let mut single = SingleNode::unstarted(|config| {
         if !targets.is_empty() {
             config.serf.retry_join = retry_join(targets, 30 * SECOND, 0);
         }
     });
     single.command(send_event("booted", b""));
+    single
+        .out
+        .retain(|it| !matches!(it, Output::Reply { reply, .. } if **reply == Reply::EventHeld));
     single
 }
 
@@ -119,28 +122,24 @@ fn a_leave_or_a_stop_sends_a_waiting_event_first() {
         assert_eq!(single.replies().first(), Some(&Reply::EventSent));
     }
     let mut single = booted(&["seeds.example"]);
-    single.out = single
-        .node
-        .request(single.now, RequestId(9), Request::DrainEvents);
+    single.report(Report::DrainEvents);
     assert_eq!(single.replies(), [Reply::EventSent]);
 }
 
 #[test]
 fn the_first_waiting_events_are_promised_and_sent_at_a_stop_whatever_their_size() {
-    let mut single = SingleNode::with_options(&Options::default(), |config| {
+    let mut single = SingleNode::unstarted(|config| {
         config.serf.retry_join = retry_join(&["seeds.example"], 30 * SECOND, 0);
         config.serf.user_event_bytes = 9_216;
     });
     for number in 0..limits::EVENTS_PROMISED_MAX + 2 {
         single.command(send_event("booted", &[7; 9_000]));
-        let is_promised = single.node.notes().contains(&Note::EventHeld(RequestId(1)));
+        let is_promised = single.replies() == [Reply::EventHeld];
         assert_eq!(is_promised, number < limits::EVENTS_PROMISED_MAX);
     }
     assert_eq!(single.replies(), []);
     assert!(single.node.is_sending_events());
-    single.out = single
-        .node
-        .request(single.now, RequestId(9), Request::DrainEvents);
+    single.report(Report::DrainEvents);
     let mut expected = vec![Reply::EventSent; limits::EVENTS_PROMISED_MAX];
     expected.extend(vec![Reply::Failed(CommandError::LeaveInProgress); 2]);
     assert_eq!(single.replies(), expected);

@@ -1,6 +1,6 @@
 //! Members that were away: what they fetch, in which order, and what they report as missed.
 
-use villein_core::Cause;
+use villein_core::diagnosis::Cause;
 use villein_core::{Loss, Missed};
 
 use super::history;
@@ -12,12 +12,11 @@ const KEPT: usize = limits::EVENTS_KEPT_BYTES_MAX / (BYTES + 4 + limits::EVENT_O
 const BYTES: usize = 1_000;
 
 fn reports(cluster: &Cluster, number: usize) -> Vec<(u64, u64, u64)> {
-    let notes = cluster.observed.notes.iter().filter(|it| it.node == number);
-    let report = |record: &NoteRecord| match &record.note {
-        Note::Missed(it) => Some((it.first.0, it.last.0, it.count)),
+    let report = |(node, event): &(usize, Event)| match event {
+        Event::Missed(it) if *node == number => Some((it.first.0, it.last.0, it.count)),
         _ => None,
     };
-    notes.filter_map(report).collect()
+    cluster.observed.notices.iter().filter_map(report).collect()
 }
 
 /// Returns a cluster whose last member was cut off while the first one sent `count` events.
@@ -159,13 +158,13 @@ fn a_replay_goes_back_as_far_as_a_push_pull_and_reports_nothing() {
 fn events_wait_in_the_log_while_the_driver_renews_its_pause() {
     let mut cluster = settled(2);
     for _ in 0..4 {
-        cluster.request(1, Request::PauseEvents);
+        cluster.report(1, Report::PauseEvents);
         burst(&mut cluster, 500, 10);
         cluster.run(limits::EVENTS_PAUSE_MAX - SECOND);
     }
     assert_eq!(cluster.node(1).waiting_events(), 2_000);
-    cluster.request(1, Request::ResumeEvents);
-    cluster.request(1, Request::PauseEvents);
+    cluster.report(1, Report::ResumeEvents);
+    cluster.report(1, Report::PauseEvents);
     assert!(handled(&cluster, 1) == all(1..=512));
     cluster.run(limits::EVENTS_PAUSE_MAX + SECOND);
     assert!(handled(&cluster, 1) == all(1..=2_000));
@@ -198,17 +197,16 @@ fn fetched_events_keep_their_coalesce_flag() {
 fn dropped_events_are_reported_once_per_second() {
     let mut cluster = settled(2);
     for ltime in [7, 9, 8] {
-        let dropped = Request::EventDropped(LamportTime(ltime), Loss::HandlerQueue);
-        cluster.request(1, dropped);
+        let dropped = Report::EventDropped(LamportTime(ltime), Loss::HandlerQueue);
+        cluster.report(1, dropped);
     }
     cluster.run(2 * SECOND);
     assert_eq!(reports(&cluster, 1), [(7, 7, 1), (8, 9, 2)]);
-    let last_note = cluster.observed.notes.last().map(|it| &it.note);
-    let Some(Note::Missed(Missed { loss, .. })) = last_note else {
-        panic!("a report is the last note");
+    let Some((_, Event::Missed(Missed { loss, .. }))) = cluster.observed.notices.last() else {
+        panic!("the last notice reports a loss");
     };
     assert_eq!(*loss, Loss::HandlerQueue);
-    cluster.request(1, Request::EventDropped(LamportTime(10), Loss::RpcStream));
+    cluster.report(1, Report::EventDropped(LamportTime(10), Loss::RpcStream));
     let warning = &cluster.node(1).troubles()[0].text;
     assert!(warning.ends_with("was full. See its log."), "{warning}");
 }
@@ -279,7 +277,9 @@ fn a_flood_of_events_takes_bounded_memory() {
         node.handle_into(Input { at, stimulus }, &mut outputs);
     }
     assert_eq!(node.waiting_events(), most);
-    let events = outputs.iter().filter(|it| matches!(it, Output::Event(_)));
+    let events = outputs
+        .iter()
+        .filter(|it| matches!(it, Output::Event(it) if !is_notice(it)));
     assert_eq!(
         events.count(),
         most,

@@ -9,25 +9,25 @@ use crate::*;
 
 /// Returns the changes that node `number` has reported.
 fn changes(cluster: &Cluster, number: usize) -> Vec<Contact> {
-    let change = |it: &NoteRecord| match &it.note {
-        Note::Contact(contact) if it.node == number => Some(*contact),
+    let change = |(node, event): &(usize, Event)| match event {
+        Event::Contact(contact) if *node == number => Some(*contact),
         _ => None,
     };
-    cluster.observed.notes.iter().filter_map(change).collect()
+    cluster.observed.notices.iter().filter_map(change).collect()
 }
 
 /// Returns the nodes that were told of their failure, once for each time.
 fn declared(cluster: &Cluster) -> Vec<usize> {
-    let notes = cluster.observed.notes.iter();
-    let told = notes.filter(|it| it.note == Note::DeclaredFailed);
-    let mut numbers = Vec::from_iter(told.map(|it| it.node));
+    let notices = cluster.observed.notices.iter();
+    let told = notices.filter(|(_, event)| *event == Event::DeclaredFailed);
+    let mut numbers = Vec::from_iter(told.map(|&(node, _)| node));
     numbers.sort_unstable();
     numbers
 }
 
 fn formed(size: usize) -> Cluster {
     let mut cluster = Cluster::joined(size, |_| ());
-    cluster.observed.notes.clear();
+    cluster.observed.notices.clear();
     cluster
 }
 
@@ -114,7 +114,7 @@ fn a_join_that_fails_leaves_the_node_alone_and_one_that_succeeds_connects_both()
     cluster.join(0, 2);
     cluster.run(SECOND);
     assert_eq!(changes(&cluster, 0), [Joining, Alone]);
-    cluster.observed.notes.clear();
+    cluster.observed.notices.clear();
     cluster.join(0, 1);
     cluster.run(60 * SECOND);
     assert_eq!(changes(&cluster, 0), [Joining, Connected]);

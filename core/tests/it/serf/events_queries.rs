@@ -692,11 +692,8 @@ fn a_query_that_is_ended_has_its_end_and_its_place_is_free() {
         command: ask(question(false)),
     });
     assert_eq!(single.replies(), [Reply::Failed(CommandError::Busy)]);
-    single.give(Stimulus::Command {
-        id: RequestId(5_001),
-        command: Command::EndQuery(RequestId(most as u64)),
-    });
-    assert_eq!(single.replies(), [Reply::QueryDone, Reply::QueryEnded]);
+    single.report(Report::Abandon(RequestId(most as u64)));
+    assert_eq!(single.replies(), [Reply::QueryDone]);
     single.wait(61 * SECOND);
     single.command(Command::Respond {
         query: key,
@@ -708,11 +705,8 @@ fn a_query_that_is_ended_has_its_end_and_its_place_is_free() {
         "nobody waits for it"
     );
     single.answer(&query(key.ltime.0, key.id.0, "q"), 1, b"");
-    single.give(Stimulus::Command {
-        id: RequestId(5_002),
-        command: Command::EndQuery(RequestId(most as u64)),
-    });
-    assert_eq!(single.replies(), [Reply::QueryEnded], "it is over");
+    single.report(Report::Abandon(RequestId(most as u64)));
+    assert_eq!(single.replies(), [], "it is over");
     single.give(Stimulus::Command {
         id: RequestId(5_003),
         command: ask(question(false)),

@@ -91,10 +91,10 @@ fn an_invalid_value_has_no_effect_and_only_its_own_node_warns() {
     cluster.assert_status(0..2, 2, Some(Status::Failed));
     cluster
         .observed
-        .notes
-        .retain(|it| it.note.level() == Level::Warn);
-    let note = Note::InvalidForgetAfter(b"1 day"[..].into());
-    assert_eq!(cluster.observed.notes, [NoteRecord { node: 2, note }]);
+        .logs
+        .retain(|it| matches!(it.log, Log::InvalidForgetAfter(_)));
+    let log = Log::InvalidForgetAfter(b"1 day"[..].into());
+    assert_eq!(cluster.observed.logs, [LogRecord { node: 2, log }]);
 }
 
 #[test]

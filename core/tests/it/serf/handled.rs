@@ -25,12 +25,9 @@ impl Host {
             snapshot: Some(file.as_bytes().into()),
             ..Saved::default()
         };
-        let options = Options {
-            replay: true,
-            reports_handled: true,
-            ..Options::default()
-        };
-        let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
+        config.delivery.replay = true;
+        config.delivery.reports_handled = true;
+        let node = Node::new(config, Seed::simulated(1), Time::ZERO, saved);
         let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
         single.is_told(1, state(0, &[1, 0]));
         let (file, writes) = (file.to_owned(), 0);
@@ -47,12 +44,9 @@ impl Host {
     }
 
     fn start_handlers(&mut self, events: &[UserEvent]) {
-        let request = Request::EventsHandled(events.iter().map(EventId::of).collect());
-        let outputs = self
-            .single
-            .node
-            .request(self.single.now, RequestId(2), request);
-        self.single.out.extend(outputs);
+        self.single.report(Report::EventsHandled(
+            events.iter().map(EventId::of).collect(),
+        ));
     }
 
     fn run(&mut self, duration: Duration) {
@@ -178,9 +172,7 @@ fn a_plain_event_lets_the_waiting_one_of_its_name_go_first() {
     assert_eq!(after_restart("", &events), [1, 2]);
     // Both wait in the log before either is delivered.
     let mut host = Host::start("");
-    host.single
-        .node
-        .request(Time::ZERO, RequestId(2), Request::PauseEvents);
+    host.single.report(Report::PauseEvents);
     host.hear(&events);
     host.run(limits::EVENTS_PAUSE_MAX + SECOND);
     assert_eq!(handled(&mut host.single), [1, 2]);
@@ -208,24 +200,23 @@ fn missed(ltime: u64) -> EventId {
 }
 
 impl Host {
-    fn request(&mut self, request: Request) {
-        let single = &mut self.single;
-        let outputs = single.node.request(single.now, RequestId(2), request);
-        single.out.extend(outputs);
-    }
-
     /// Completes all writes. Returns `true` if the handlers of this missed event may then start.
     fn may_start(&mut self, ltime: u64) -> bool {
         write_all(&mut self.single, &mut self.file);
         !self.single.node.needs_attempt(missed(ltime))
     }
 
-    /// Returns the loss for which the last input has withdrawn the first missed event.
+    /// Returns the loss for which the node has withdrawn the first missed event.
     fn withdrawal(&self) -> Option<Loss> {
-        match self.single.node.notes() {
-            [Note::EventWithdrawn(id), Note::Missed(it)] if *id == missed(1) => Some(it.loss),
+        let withdrawn = Output::Attempt {
+            event: missed(1),
+            may_start: false,
+        };
+        let mut later = self.single.out.iter().skip_while(|it| **it != withdrawn);
+        later.find_map(|output| match output {
+            Output::Event(event) if let Event::Missed(it) = **event => Some(it.loss),
             _ => None,
-        }
+        })
     }
 }
 
@@ -233,10 +224,10 @@ impl Host {
 fn a_missed_event_waits_for_its_record_and_for_the_start_of_the_one_before() {
     let mut host = catching_up(&member_snapshot());
     assert!(!host.may_start(1));
-    host.request(Request::EventReady(missed(1)));
+    host.single.report(Report::EventReady(missed(1)));
     assert!(host.single.node.needs_attempt(missed(1)));
     assert!(host.may_start(1));
-    host.request(Request::EventReady(missed(2)));
+    host.single.report(Report::EventReady(missed(2)));
     assert!(!host.may_start(2));
     host.start_handlers(&[plain(1, "deploy")]);
     assert!(host.may_start(2));
@@ -247,7 +238,7 @@ fn a_missed_event_is_tried_by_two_processes_and_then_reported() {
     let mut file = member_snapshot();
     for wanted in [None, None, Some(Loss::Crashed)] {
         let mut host = catching_up(&file);
-        host.request(Request::EventReady(missed(1)));
+        host.single.report(Report::EventReady(missed(1)));
         assert_eq!(host.withdrawal(), wanted);
         write_all(&mut host.single, &mut host.file);
         let compacted = parse(host.file.as_bytes(), true).book.compact();
@@ -260,11 +251,10 @@ fn an_orderly_stop_takes_the_attempt_back() {
     let mut file = member_snapshot();
     for _ in 0..4 {
         let mut host = catching_up(&file);
-        host.request(Request::EventReady(missed(1)));
+        host.single.report(Report::EventReady(missed(1)));
         assert_eq!(host.withdrawal(), None);
         assert!(host.may_start(1));
-        let (started, waiting) = (LamportTime(0), Vec::new());
-        host.request(Request::RecordUnhandled { started, waiting });
+        host.single.report(Report::Exiting);
         write_all(&mut host.single, &mut host.file);
         file = host.file;
     }
@@ -273,14 +263,14 @@ fn an_orderly_stop_takes_the_attempt_back() {
 #[test]
 fn a_missed_event_is_withdrawn_if_the_disk_is_full_or_hangs() {
     let mut host = catching_up(&member_snapshot());
-    host.request(Request::EventReady(missed(1)));
+    host.single.report(Report::EventReady(missed(1)));
     while let Some((id, _)) = host.single.persists().pop() {
         host.single.persisted(id, Err(PersistError("full".into())));
     }
     assert_eq!(host.withdrawal(), Some(Loss::Unrecorded));
 
     let mut host = catching_up(&member_snapshot());
-    host.request(Request::EventReady(missed(1)));
+    host.single.report(Report::EventReady(missed(1)));
     host.single.live(59 * SECOND, |_| true);
     assert!(host.single.node.needs_attempt(missed(1)));
     host.single.live(2 * SECOND, |_| true);

@@ -39,11 +39,8 @@ fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> SingleN
         snapshot: snapshot.map(|text| text.as_bytes().into()),
         ..Saved::default()
     };
-    let options = Options {
-        replay,
-        ..Options::default()
-    };
-    let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
+    config.delivery.replay = replay;
+    let node = Node::new(config, Seed::simulated(1), Time::ZERO, saved);
     let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
     single.wait(MILLISECOND);
     if snapshot.is_some() {
@@ -109,6 +106,11 @@ pub(super) fn write_all(single: &mut SingleNode, file: &mut String) {
         }
     }
 }
+
+const SUSPENDED: Stimulus<'_> = Stimulus::Suspended {
+    length: Duration::from_hours(1),
+    entropy: [5; 32],
+};
 
 #[test]
 fn the_table_holds_whichever_side_makes_contact() {
@@ -225,26 +227,6 @@ fn a_new_agent_takes_the_events_of_a_member_that_joins_it() {
 }
 
 #[test]
-fn unhandled_events_are_delivered_to_the_next_process() {
-    for (started, wanted) in [(2, &[3][..]), (4, &[])] {
-        let mut single = start(Some(SNAPSHOT), false, false);
-        answer(&mut single, &state(4, &[1, 0]));
-        let mut file = String::from(SNAPSHOT);
-        write_all(&mut single, &mut file);
-        let request = Request::RecordUnhandled {
-            started: LamportTime(started),
-            waiting: vec![LamportTime(3)],
-        };
-        let outputs = single.node.request(single.now, RequestId(2), request);
-        single.out.extend(outputs);
-        write_all(&mut single, &mut file);
-        let mut next = start(Some(&file), false, false);
-        answer(&mut next, &state(4, &[1, 0]));
-        assert_eq!(handled(&mut next), wanted, "{file}");
-    }
-}
-
-#[test]
 fn coalescing_names_the_event_that_it_skips() {
     let mut single = SingleNode::new(|config| {
         config.serf.coalesce = Some(Coalesce {
@@ -258,10 +240,10 @@ fn coalescing_names_the_event_that_it_skips() {
         coalesce: true,
     };
     single.command(deploy());
-    assert_eq!(single.node.notes(), []);
+    let skipped = Log::Coalesced("deploy".into(), LamportTime(1));
+    assert!(!single.has_logged(&skipped));
     single.command(deploy());
-    let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
-    assert_eq!(single.node.notes(), [skipped]);
+    assert!(single.has_logged(&skipped));
 }
 
 #[test]
@@ -449,7 +431,7 @@ fn an_event_does_not_become_young_while_its_holder_is_suspended() {
         // By the clock of node 0, this is after the restart. If that clock has then missed an hour, it was before.
         cluster.command(0, send_event("deploy", b""));
         if is_suspended {
-            cluster.request(0, Request::Suspended(3_600 * SECOND));
+            cluster.give(0, SUSPENDED);
         }
         cluster.heal();
         cluster.run(90 * SECOND);
@@ -469,7 +451,7 @@ fn a_young_agent_handles_the_events_from_the_time_of_its_suspension() {
         cluster.run(5 * SECOND);
         // The event is a minute older than node 2, unless that node's clock has missed an hour.
         if is_suspended {
-            cluster.request(2, Request::Suspended(3_600 * SECOND));
+            cluster.give(2, SUSPENDED);
         }
         cluster.heal();
         cluster.run(90 * SECOND);
@@ -487,7 +469,7 @@ fn a_newcomer_skips_the_old_event_of_a_host_that_wakes_up() {
     cluster.run(5 * SECOND);
     cluster.command(0, send_event("deploy", b""));
     cluster.run(2 * SECOND);
-    cluster.request(0, Request::Suspended(3_600 * SECOND));
+    cluster.give(0, SUSPENDED);
     cluster.heal();
     cluster.run(90 * SECOND);
     assert_eq!(count_named(&cluster, 1, "deploy"), 1);

@@ -11,12 +11,9 @@ fn start(retried: &[&str]) -> SingleNode {
     let mut config = config(0, Profile::Lan);
     config.advertise = SocketAddr::new(addr(0).ip(), ADVERTISED).into();
     config.serf.retry_join = retry_join(retried, SECOND, 0).filter(|_| !retried.is_empty());
-    let options = Options {
-        bind_port: Some(BOUND),
-        ..Options::default()
-    };
+    config.bind_port = Some(BOUND);
     let (seed, saved) = (Seed::simulated(1), Saved::default());
-    let node = Node::with_options(config, &options, seed, Time::ZERO, saved);
+    let node = Node::new(config, seed, Time::ZERO, saved);
     let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
     // After a first contact, it would open one more stream to ask for failed members.
     single.node.assume_contact();

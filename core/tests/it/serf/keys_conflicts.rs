@@ -137,6 +137,8 @@ fn query_lines(cluster: &mut Cluster, number: usize) -> Vec<String> {
         .extract_if(.., |it| it.node == number)
         .map(|it| format!("[{}] {}", it.log.level(), it.log))
         .filter(|line| !line.contains("memberlist: ") && !line.contains("Name conflict for"))
+        // Upstream does not log what a query has changed.
+        .filter(|line| !line.contains("the key with the fingerprint"))
         .collect();
     lines.dedup();
     lines
@@ -332,11 +334,8 @@ fn only_a_status_tells_who_has_no_keyring_file() {
         (true, false, KeyRequest::Status, None),
         (false, false, KeyRequest::List, None),
     ] {
-        let options = Options {
-            is_embedded,
-            ..Options::default()
-        };
-        let mut single = SingleNode::with_options(&options, |config| {
+        let mut single = SingleNode::unstarted(|config| {
+            config.is_standalone = !is_embedded;
             config.keys = vec![key(&OLD)];
             config.serf.keyring_file = has_file;
         });

@@ -134,7 +134,7 @@ fn a_coalesced_event_is_never_handled_after_a_newer_one() {
     let mut single = start();
     single.hear(1, &[deploy(1)]);
     single.is_told(1, history::state(2, &[1, 0]));
-    let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
+    let skipped = Log::Coalesced("deploy".into(), LamportTime(1));
     single.live(4 * SECOND, |_| true);
     assert_eq!(history::handled(&mut single), [1, 2]);
     // The older one comes after the window has closed.
@@ -142,7 +142,7 @@ fn a_coalesced_event_is_never_handled_after_a_newer_one() {
     single.hear(1, &[deploy(2)]);
     single.live(4 * SECOND, |_| true);
     single.hear(1, &[deploy(1)]);
-    assert_eq!(single.node.notes(), [skipped]);
+    assert!(single.has_logged(&skipped));
     single.live(4 * SECOND, |_| true);
     assert_eq!(history::handled(&mut single), [2]);
 }
@@ -260,9 +260,20 @@ fn a_sender_that_has_just_joined_reaches_all_members_directly() {
     assert!((1..20).all(|number| handled(&cluster, number).len() == 1_000));
 }
 
-fn delivery_notes(cluster: &Cluster) -> Vec<NoteRecord> {
-    let notes = cluster.observed.notes.iter().cloned();
-    Vec::from_iter(notes.filter(|it| !matches!(it.note, Note::Contact(_) | Note::Repairing(_))))
+/// Returns the log records about user events that may be lost.
+fn losses(cluster: &Cluster) -> Vec<&LogRecord> {
+    let is_loss = |it: &&LogRecord| {
+        matches!(
+            it.log,
+            Log::Unconfirmed
+                | Log::TooOld(..)
+                | Log::Missed(_)
+                | Log::Discarded(_)
+                | Log::InDoubt(..)
+                | Log::Coalesced(..)
+        )
+    };
+    cluster.observed.logs.iter().filter(is_loss).collect()
 }
 
 #[test]
@@ -278,7 +289,7 @@ fn a_leave_waits_until_members_have_fetched_what_the_network_dropped() {
     cluster.run(6 * SECOND);
     assert_eq!(count_replies(&cluster, &Reply::Left), 1);
     assert_eq!([1, 2].map(|it| handled(&cluster, it).len()), [100; 2]);
-    assert_eq!(delivery_notes(&cluster), []);
+    assert_eq!(losses(&cluster), [] as [&LogRecord; 0]);
 }
 
 #[test]
@@ -291,9 +302,8 @@ fn a_leave_warns_if_no_member_confirms_the_last_events() {
         cluster.command(0, Command::Leave);
         cluster.run(8 * SECOND);
         assert_eq!(count_replies(&cluster, &Reply::Left), 1);
-        let notes = delivery_notes(&cluster);
-        let note = Note::Unconfirmed;
-        assert_eq!(notes, [NoteRecord { node: 0, note }], "{outage}");
+        let log = Log::Unconfirmed;
+        assert_eq!(losses(&cluster), [&LogRecord { node: 0, log }], "{outage}");
     }
 }
 

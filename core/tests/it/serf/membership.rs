@@ -1,6 +1,6 @@
 //! The Serf layer: intents, statuses, reaping, joins, coalescing (protocol.md 2).
 
-use villein_core::JoinError;
+use villein_core::error::JoinError;
 
 use crate::*;
 

@@ -1,7 +1,7 @@
 //! Guarantees to operators: when a leave ends, which members are listed, and that a query reaches
 //! every member.
 
-use villein_core::SwimConfig;
+use villein_core::config::SwimConfig;
 use villein_core::internal::wire::native;
 
 use crate::*;

@@ -1,6 +1,6 @@
 //! The releases of members, and the age of their status.
 
-use villein_core::{MemberDetails, Release};
+use villein_core::diagnosis::{MemberDetails, Release};
 
 use crate::*;
 
@@ -11,7 +11,7 @@ fn this_release() -> Option<Release> {
 /// Asks as `serf status` does, and returns what node `at` then knows about a member.
 fn settled(cluster: &mut Cluster, at: usize, member: usize) -> MemberDetails {
     for _ in 0..100 {
-        cluster.request(at, Request::AskReleases(vec![name(member)]));
+        cluster.report(at, Report::AskReleases(vec![name(member)]));
         cluster.run(50 * MILLISECOND);
         let details = cluster.node(at).details(&name(member)).expect("is listed");
         if !details.is_pending {
@@ -83,9 +83,7 @@ fn ask_without_answer(member: Alive) -> (Option<Release>, usize) {
     single.out.clear();
     let mut attempts = 0;
     for _ in 0..50 {
-        let request = Request::AskReleases(vec![name(1)]);
-        let outputs = single.node.request(single.now, RequestId(1), request);
-        single.out.extend(outputs);
+        single.report(Report::AskReleases(vec![name(1)]));
         for (_, message) in single.sent() {
             if let Message::Ping(ping) = message {
                 attempts += 1;
@@ -117,10 +115,12 @@ fn one_request_finds_the_releases_of_many_members_at_a_limited_pace() {
         config.swim.probe_interval = 3_600 * SECOND;
     });
     single.hear_all((1..=MEMBERS).map(|number| Message::Alive(hashicorp(number))));
-    let request = Request::FindReleases(Vec::from_iter((1..=MEMBERS).map(name)));
-    single.out = single.node.request(single.now, RequestId(9), request);
+    single.out.clear();
+    single.command(Command::FindReleases(Vec::from_iter(
+        (1..=MEMBERS).map(name),
+    )));
     let (began, mut pings) = (single.now, 0);
-    while single.node.notes() != [Note::ReleasesFound(RequestId(9))] {
+    while single.replies() != [Reply::ReleasesFound] {
         let asked = single.sent().into_iter().filter_map(|(_, it)| match it {
             Message::Ping(ping) => Some(ping),
             _ => None,
@@ -131,7 +131,7 @@ fn one_request_finds_the_releases_of_many_members_at_a_limited_pace() {
         for ping in asked.iter().filter(|it| it.node != name(SILENT)) {
             single.ack(1, ping.seq);
         }
-        single.now = single.node.next_deadline().expect("a timer").at;
+        single.now = single.node.next_deadline().expect("a timer");
         assert!(single.now.since(began) < 2 * SECOND);
         single.give(Stimulus::Tick);
     }
@@ -147,8 +147,9 @@ fn a_request_beyond_the_limit_is_refused() {
     let mut single = SingleNode::with_peers(1, |_| ());
     let mut refused = Vec::new();
     for id in 1..=65 {
-        let request = Request::FindReleases(vec![name(1)]);
-        let outputs = single.node.request(single.now, RequestId(id), request);
+        let (id, command) = (RequestId(id), Command::FindReleases(vec![name(1)]));
+        let (at, stimulus) = (single.now, Stimulus::Command { id, command });
+        let outputs = single.node.handle(Input { at, stimulus });
         refused.extend(outputs.into_iter().filter_map(|it| match it {
             Output::Reply { id, reply } => Some((id, *reply)),
             _ => None,

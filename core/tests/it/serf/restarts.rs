@@ -1,7 +1,7 @@
 //! Runs that wait for the restarts of their members.
 
-use villein_core::InheritedHandlers::{self, Ended, Finished, Running};
-use villein_core::{Amount, InheritedRun, RunResult, RunStatus, RunUpdate};
+use villein_core::run::InheritedHandlers::{self, Ended, Finished, Running};
+use villein_core::run::{Amount, InheritedRun, RunResult, RunStatus, RunUpdate};
 
 use super::rollouts::one_by_one;
 use super::runs::{cluster, end, offered, ready, results, start, started, updates};
@@ -41,7 +41,7 @@ fn restart_with(cluster: &mut Cluster, seed: u64, is_orderly: bool, handlers: In
 
 fn inherit(cluster: &mut Cluster, is_orderly: bool, handlers: InheritedHandlers) {
     let run = InheritedRun::new(started(cluster)[0].offer.id, is_orderly, handlers);
-    cluster.request(1, Request::RunInherited(Box::new(run)));
+    cluster.report(1, Report::RunInherited(Box::new(run)));
 }
 
 /// Ends the process of n1 in order.
@@ -67,7 +67,7 @@ fn pausing() -> Cluster {
 
 fn fail(cluster: &mut Cluster, reason: &str) {
     let result = Box::new(RunResult::new(RunStatus::Failed, reason));
-    cluster.request(1, Request::RunEnded(started(cluster)[0].offer.id, result));
+    cluster.report(1, Report::RunEnded(started(cluster)[0].offer.id, result));
     cluster.run(SECOND);
 }
 
@@ -145,7 +145,7 @@ fn an_orderly_stop_before_the_start_is_no_restart() {
     start(&mut cluster, &[1], |run| {
         run.wait_for_restart = Some(100 * SECOND)
     });
-    cluster.request(1, Request::RunReady(offered(&cluster)[0].id));
+    cluster.report(1, Report::RunReady(offered(&cluster)[0].id));
     while !updates(&cluster).any(|it| matches!(it, RunUpdate::Started(_))) {
         cluster.run(MILLISECOND / 10);
     }
@@ -281,7 +281,7 @@ fn a_handler_without_a_record_keeps_the_slot_until_its_timeout() {
 fn an_agent_that_cannot_adopt_is_not_awaited_until_the_timeout() {
     let mut cluster = rebooting();
     stop(&mut cluster, Command::Leave);
-    cluster.options.run_handlers = false;
+    cluster.delivery.run_handlers = false;
     restart(&mut cluster, 2);
     cluster.run(10 * SECOND);
     assert_eq!(results(&cluster), EARLY);
@@ -320,7 +320,7 @@ fn a_dropped_run_ends_the_wait() {
     start(&mut cluster, &[1], |run| {
         run.wait_for_restart = Some(600 * SECOND)
     });
-    cluster.request(1, Request::RunReady(offered(&cluster)[0].id));
+    cluster.report(1, Report::RunReady(offered(&cluster)[0].id));
     // Let the poll for the process id through, but no confirmation.
     cluster.observed.tape.clear();
     while cluster.observed.tape.iter().all(|it| it.from != 0) {
@@ -399,8 +399,8 @@ fn the_only_peer_is_blamed_if_it_stays_down() {
 fn inherited_runs_are_bounded() {
     let mut cluster = cluster(2);
     for id in 0..=limits::RUNS_INHERITED_MAX as u64 {
-        let run = InheritedRun::new(villein_core::RunId(id), true, Ended);
-        cluster.request(0, Request::RunInherited(Box::new(run)));
+        let run = InheritedRun::new(villein_core::run::RunId(id), true, Ended);
+        cluster.report(0, Report::RunInherited(Box::new(run)));
     }
     start(&mut cluster, &[1], |run| run.dry_run = true);
     let Some(RunUpdate::Selected { inherited, .. }) = updates(&cluster).next() else {

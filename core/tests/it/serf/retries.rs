@@ -95,10 +95,8 @@ fn polls_end_when_no_response_will_come() {
         let queries = cluster.observed.queries.clone();
         for record in queries.into_iter().filter(|_| declines) {
             let node = cluster.nodes[record.node].as_mut().expect("it runs");
-            assert_eq!(
-                node.request(cluster.now, RequestId(9), Request::Decline(record.query)),
-                []
-            );
+            let (at, stimulus) = (cluster.now, Stimulus::Report(Report::Decline(record.query)));
+            assert_eq!(node.handle(Input { at, stimulus }), []);
         }
         cluster.run(8 * SECOND);
         cluster.observed.packets
@@ -162,15 +160,15 @@ fn large_responses_wait_for_a_slow_reader() {
     let mut cluster = asked(&[], large);
     let started = cluster.observed.replies.last();
     let id = started.expect("the query has started").id;
-    let request = |cluster: &mut Cluster, request| {
-        cluster.request(0, request);
+    let report = |cluster: &mut Cluster, report| {
+        cluster.report(0, report);
         cluster.run(SECOND);
     };
-    request(&mut cluster, Request::PauseResponses(id));
+    report(&mut cluster, Report::PauseResponses(id));
     respond(&mut cluster, &[7; 5_000]);
     cluster.run(2 * SECOND);
     assert_eq!(results(&cluster), "ack n0, ack n1, ack n2, n0=5000");
-    request(&mut cluster, Request::ResumeResponses(id));
+    report(&mut cluster, Report::ResumeResponses(id));
     assert!(results(&cluster).ends_with("n1=5000, n2=5000"));
 }
 
@@ -209,13 +207,13 @@ fn the_oldest_cached_responses_make_room() {
     let ids =
         Vec::from_iter((0..count).map(|_| RequestId(cluster.command(0, ask(question("load"))))));
     for &id in &ids {
-        cluster.request(0, Request::PauseResponses(id));
+        cluster.report(0, Report::PauseResponses(id));
     }
     cluster.run(10 * MILLISECOND);
     cluster.observed.queries.retain(|it| it.node == 1);
     respond(&mut cluster, &vec![7; limits::RESPONSE_BYTES_MAX]);
     for &id in &ids {
-        cluster.request(0, Request::ResumeResponses(id));
+        cluster.report(0, Report::ResumeResponses(id));
     }
     cluster.run(SECOND);
     let responses = cluster

@@ -1,6 +1,6 @@
 //! Runs whose members leave or fall silent.
 
-use villein_core::{Amount, Run, RunStatus};
+use villein_core::run::{Amount, Run, RunStatus};
 
 use super::runs::{cluster, end, offered, ready, results, start, started};
 use crate::*;
@@ -144,7 +144,7 @@ fn a_stopped_run_does_not_start_a_member_that_has_returned() {
     cluster.start(2, 2);
     cluster.join(2, 0);
     cluster.run(5 * SECOND);
-    cluster.request(0, Request::StopRun(id));
+    cluster.report(0, Report::StopRun(id));
     end(&mut cluster, 3, RunStatus::Ok, 0);
     assert_eq!(
         results(&cluster),
@@ -173,7 +173,7 @@ fn a_leaving_member_starts_nothing() {
         let mut cluster = cluster(2);
         if is_confirmed {
             start(&mut cluster, &[1], |_| ());
-            cluster.request(1, Request::RunReady(offered(&cluster)[0].id));
+            cluster.report(1, Report::RunReady(offered(&cluster)[0].id));
         }
         cluster.command(1, Command::Leave);
         if !is_confirmed {
@@ -192,11 +192,11 @@ fn a_leaving_member_starts_nothing() {
 fn a_paused_run_confirms_nobody_and_then_resumes() {
     let mut cluster = cluster(2);
     let id = start(&mut cluster, &[1], |_| ());
-    cluster.request(0, Request::PauseResponses(id));
+    cluster.report(0, Report::PauseResponses(id));
     ready(&mut cluster);
     cluster.run(100 * SECOND);
     assert_eq!(started(&cluster), []);
-    cluster.request(0, Request::ResumeResponses(id));
+    cluster.report(0, Report::ResumeResponses(id));
     cluster.run(SECOND);
     ready(&mut cluster);
     end(&mut cluster, 1, RunStatus::Ok, 0);

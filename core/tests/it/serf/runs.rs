@@ -2,14 +2,14 @@
 
 use std::assert_matches;
 
-use villein_core::{Amount, Run, RunError, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
+use villein_core::run::{Amount, Run, RunError, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
 
 use crate::*;
 
 /// Returns a cluster whose drivers have handlers.
 pub(crate) fn cluster(size: usize) -> Cluster {
     let mut cluster = Cluster::new(size, |_| ());
-    cluster.options.run_handlers = true;
+    cluster.delivery.run_handlers = true;
     (0..size).for_each(|number| cluster.start(number, 1));
     cluster.join_all(1..size, 0);
     cluster.run(10 * SECOND);
@@ -25,7 +25,7 @@ pub(crate) fn start(
     let mut run = Run::new("deploy");
     run.nodes = Some(members.iter().map(|&number| name(number)).collect());
     change(&mut run);
-    let id = cluster.request(0, Request::Run(Box::new(run)));
+    let id = RequestId(cluster.command(0, Command::Run(Box::new(run))));
     cluster.run(10 * MILLISECOND);
     id
 }
@@ -43,41 +43,35 @@ pub(crate) struct Started {
     pub(crate) offer: RunOffer,
 }
 
-pub(crate) fn offered(cluster: &Cluster) -> Vec<Offered> {
-    let offers = cluster
+fn steps(cluster: &Cluster, step: RunStep) -> impl Iterator<Item = &RunRecord> {
+    cluster
         .observed
-        .notes
+        .runs
         .iter()
-        .filter_map(|it| match &it.note {
-            Note::RunOffered(offer) => Some(Offered {
-                member: it.node,
-                id: offer.id,
-            }),
-            _ => None,
-        });
-    offers.collect()
+        .filter(move |it| it.step == step)
+}
+
+pub(crate) fn offered(cluster: &Cluster) -> Vec<Offered> {
+    let offered = |it: &RunRecord| Offered {
+        member: it.node,
+        id: it.offer.id,
+    };
+    steps(cluster, RunStep::Offered).map(offered).collect()
 }
 
 pub(crate) fn started(cluster: &Cluster) -> Vec<Started> {
-    let starts = cluster
-        .observed
-        .notes
-        .iter()
-        .filter_map(|it| match &it.note {
-            Note::RunConfirmed(offer) => Some(Started {
-                member: it.node,
-                offer: (**offer).clone(),
-            }),
-            _ => None,
-        });
-    starts.collect()
+    let started = |it: &RunRecord| Started {
+        member: it.node,
+        offer: it.offer.clone(),
+    };
+    steps(cluster, RunStep::Confirmed).map(started).collect()
 }
 
 /// Lets all offers so far reach the heads of their queues.
 pub(crate) fn ready(cluster: &mut Cluster) {
     for Offered { member, id } in offered(cluster) {
         if cluster.nodes[member].is_some() {
-            cluster.request(member, Request::RunReady(id));
+            cluster.report(member, Report::RunReady(id));
         }
     }
     cluster.run(10 * MILLISECOND);
@@ -89,7 +83,7 @@ pub(crate) fn end(cluster: &mut Cluster, member: usize, status: RunStatus, outpu
     for Started { offer, .. } in starts.filter(|it| it.member == member) {
         let mut result = RunResult::new(status, "");
         result.stdout = vec![7; output];
-        cluster.request(member, Request::RunEnded(offer.id, Box::new(result)));
+        cluster.report(member, Report::RunEnded(offer.id, Box::new(result)));
     }
     cluster.run(10 * MILLISECOND);
 }
@@ -97,10 +91,10 @@ pub(crate) fn end(cluster: &mut Cluster, member: usize, status: RunStatus, outpu
 pub(crate) fn updates(cluster: &Cluster) -> impl Iterator<Item = &RunUpdate> {
     cluster
         .observed
-        .notes
+        .replies
         .iter()
-        .filter_map(|it| match &it.note {
-            Note::Run(_, update) => Some(&**update),
+        .filter_map(|it| match &it.reply {
+            Reply::Run(update) => Some(update),
             _ => None,
         })
 }
@@ -178,7 +172,7 @@ fn a_copy_from_a_checkpoint_does_not_start_a_run() {
     let mut cluster = cluster(2);
     start(&mut cluster, &[1], |_| ());
     let id = offered(&cluster)[0].id;
-    cluster.request(1, Request::RunReady(id));
+    cluster.report(1, Report::RunReady(id));
     let copy = Node::restore(&cluster.node(1).checkpoint(), &[1; 32]);
     cluster.run(10 * MILLISECOND);
     cluster.nodes[1] = Some(copy.expect("a checkpoint"));
@@ -199,20 +193,14 @@ fn unreachable_is_final_after_five_seconds_of_silence() {
     cluster.restore_datagrams();
     cluster.run(10 * SECOND);
     assert_eq!(started(&cluster), []);
-    assert!(
-        cluster
-            .observed
-            .notes
-            .iter()
-            .any(|it| it.node == 1 && matches!(it.note, Note::RunWithdrawn(_)))
-    );
+    assert!(steps(&cluster, RunStep::Withdrawn).any(|it| it.node == 1));
 }
 
 #[test]
 fn a_run_that_is_still_queued_at_the_timeout_never_starts() {
     let mut cluster = cluster(2);
     start(&mut cluster, &[1], |run| run.timeout = 3 * SECOND);
-    cluster.request(1, Request::RunsWaitFor("query:backup".into()));
+    cluster.report(1, Report::RunsWaitFor("query:backup".into()));
     cluster.run(3 * SECOND);
     ready(&mut cluster);
     assert_eq!(
@@ -265,7 +253,7 @@ fn the_error_limit_withdraws_queued_runs() {
         run.batch = Some(Amount::Count(2))
     });
     let id = offered(&cluster)[0].id;
-    cluster.request(1, Request::RunReady(id));
+    cluster.report(1, Report::RunReady(id));
     cluster.run(SECOND);
     end(&mut cluster, 1, RunStatus::Failed, 0);
     ready(&mut cluster);
@@ -280,14 +268,11 @@ fn the_error_limit_withdraws_queued_runs() {
 fn an_abandoned_run_starts_nobody() {
     let mut cluster = cluster(2);
     let id = start(&mut cluster, &[0, 1], |_| ());
-    cluster.request(0, Request::EndRun(id));
+    cluster.report(0, Report::Abandon(id));
     ready(&mut cluster);
     assert_eq!(started(&cluster), []);
-    let withdrawn = cluster
-        .observed
-        .notes
-        .iter()
-        .filter(|it| matches!(it.note, Note::RunWithdrawn(_)));
+    let withdrawn = steps(&cluster, RunStep::Withdrawn);
+    assert_eq!(updates(&cluster).last(), Some(&RunUpdate::Done));
     assert_eq!(withdrawn.count(), 2, "their queues go on at once");
 }
 
@@ -305,7 +290,7 @@ fn large_payloads_and_outputs_use_streams_and_wait_for_a_slow_reader() {
             .map(|it| &*it.offer.payload)
             .eq([&payload[..]; 2])
     );
-    cluster.request(0, Request::PauseResponses(id));
+    cluster.report(0, Report::PauseResponses(id));
     end(
         &mut cluster,
         1,
@@ -316,7 +301,7 @@ fn large_payloads_and_outputs_use_streams_and_wait_for_a_slow_reader() {
     cluster.run(100 * SECOND);
     assert_eq!(results(&cluster), "");
     cluster.crash(2);
-    cluster.request(0, Request::ResumeResponses(id));
+    cluster.report(0, Report::ResumeResponses(id));
     cluster.run(31 * SECOND);
     assert_eq!(
         results(&cluster),
@@ -336,7 +321,7 @@ fn the_next_member_does_not_wait_for_the_output_of_the_last() {
     let mut result = RunResult::new(RunStatus::Ok, "");
     result.stdout = vec![7; 9_000];
     let id = started(&cluster)[0].offer.id;
-    cluster.request(1, Request::RunEnded(id, Box::new(result)));
+    cluster.report(1, Report::RunEnded(id, Box::new(result)));
     while results(&cluster).is_empty() {
         cluster.run(MILLISECOND / 10);
     }
@@ -367,17 +352,17 @@ fn a_member_keeps_a_limited_amount_of_output() {
     for number in 0..=limits::RUN_OUTPUTS_KEPT_BYTES_MAX / limits::RUN_OUTPUT_BYTES_MAX {
         let (mut run, asker) = (Run::new("dump"), number % 2);
         run.nodes = Some(vec![name(2)]);
-        let id = cluster.request(asker, Request::Run(Box::new(run)));
+        let id = RequestId(cluster.command(asker, Command::Run(Box::new(run))));
         paused.push((asker, id));
         cluster.run(10 * MILLISECOND);
     }
     ready(&mut cluster);
     for &(asker, id) in &paused {
-        cluster.request(asker, Request::PauseResponses(id));
+        cluster.report(asker, Report::PauseResponses(id));
     }
     end(&mut cluster, 2, RunStatus::Ok, limits::RUN_OUTPUT_BYTES_MAX);
     for (asker, id) in paused {
-        cluster.request(asker, Request::ResumeResponses(id));
+        cluster.report(asker, Report::ResumeResponses(id));
     }
     cluster.run(SECOND);
     let results = results(&cluster);
@@ -394,15 +379,16 @@ fn a_member_keeps_a_limited_amount_of_output() {
 fn askers_and_members_limit_their_runs() {
     let mut cluster = cluster(2);
     for _ in 0..=limits::RUNS_ACCEPTED_MAX {
+        cluster.observed.replies.clear();
         let id = start(&mut cluster, &[1], |_| ());
         ready(&mut cluster);
-        cluster.request(0, Request::EndRun(id));
+        cluster.report(0, Report::Abandon(id));
     }
     assert_eq!(
         results(&cluster),
         "n1 unreachable, it has too many other runs; done"
     );
-    cluster.observed.notes.clear();
+    cluster.observed.replies.clear();
     (0..=limits::RUNS_ASKED_MAX).for_each(|_| _ = start(&mut cluster, &[0], |_| ()));
     assert_eq!(results(&cluster), RunError::Busy.to_string());
 }
@@ -438,18 +424,10 @@ fn selection_matches_whole_tags_in_natural_order() {
     let mut select = |nodes: Option<Vec<Name>>, pattern: &str| {
         let mut run = Run::new("deploy");
         (run.nodes, run.tags, run.dry_run) = (nodes, vec![("role".into(), pattern.into())], true);
-        assert_eq!(
-            single
-                .node
-                .request(single.now, RequestId(1), Request::Run(Box::new(run))),
-            []
-        );
-        match &single.node.notes()[0] {
-            Note::Run(_, update) => match (**update).clone() {
-                RunUpdate::Selected { members, .. } => Ok(members),
-                RunUpdate::Refused(error) => Err(error),
-                other => panic!("{other:?}"),
-            },
+        single.command(Command::Run(Box::new(run)));
+        match single.replies().remove(0) {
+            Reply::Run(RunUpdate::Selected { members, .. }) => Ok(members),
+            Reply::Run(RunUpdate::Refused(error)) => Err(error),
             other => panic!("{other:?}"),
         }
     };
@@ -479,22 +457,11 @@ fn a_literal_tag_costs_nothing_however_many_values_there_are() {
     }));
     let mut run = Run::new("deploy");
     (run.tags, run.dry_run) = (vec![("image".into(), image(400).into())], true);
-    _ = single
-        .node
-        .request(single.now, RequestId(1), Request::Run(Box::new(run)));
-    let note = single.node.notes()[0].to_string();
-    assert!(note.ends_with("selected 1 members"), "{note}");
-}
-
-#[test]
-fn a_run_in_a_recording_of_0_2_0_is_read() {
-    let recorded = [1, b'x', 0, 0, 0, 0, 0, 0, 60, 0, 0];
-    assert_eq!(postcard::from_bytes(&recorded), Ok(Run::new("x")));
-    let mut run = Run::new("x");
-    (run.exclude, run.pause, run.wait_for_restart) = (vec![name(1)], SECOND, Some(SECOND));
-    assert_eq!(
-        postcard::from_bytes(&postcard::to_vec(&run).unwrap()),
-        Ok(run)
+    single.command(Command::Run(Box::new(run)));
+    let reply = &single.replies()[0];
+    assert!(
+        matches!(reply, Reply::Run(RunUpdate::Selected { members, .. }) if members.len() == 1),
+        "{reply:?}"
     );
 }
 

@@ -144,7 +144,7 @@ fn peers_are_contacted_one_by_one_until_one_answers_then_again_with_growing_gaps
         let begun = single.now;
         let next = single
             .node
-            .timer(TimerKind::SnapshotJoin)
+            .timer(Timer::SnapshotJoin)
             .expect("another round");
         // Pings are sent between the rounds. They are discarded.
         single.wait(next.since(single.now) - Duration::from_nanos(1));
@@ -455,7 +455,7 @@ fn while_a_seed_is_alive_nobody_is_called() {
     let mut cluster = Cluster::new(3, with_seed);
     cluster.run(20 * SECOND);
     assert_eq!(
-        [1, 2].map(|number| cluster.node(number).timer(TimerKind::RetryJoin)),
+        [1, 2].map(|number| cluster.node(number).timer(Timer::RetryJoin)),
         [None; 2]
     );
 }
@@ -522,7 +522,7 @@ fn a_name_that_is_only_ourselves_is_asked_again_while_nobody_else_is_there() {
     let single = |target| {
         SingleNode::new(|config| config.serf.retry_join = retry_join(&[target], 5 * SECOND, 0))
     };
-    let waits = |single: &SingleNode| single.node.timer(TimerKind::RetryJoin).is_some();
+    let waits = |single: &SingleNode| single.node.timer(Timer::RetryJoin).is_some();
     let mut named = single("seed.example");
     named.give(Stimulus::Resolved {
         id: ResolveId(1),

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use villein_core::internal::wire::{memberlist, native};
-use villein_core::{Amount, Run, RunStatus, RunUpdate};
+use villein_core::run::{Amount, Run, RunStatus, RunUpdate};
 
 use super::{load, retries, runs};
 use crate::*;
@@ -289,10 +289,7 @@ fn run_on(single: &mut SingleNode, count: usize) {
     let mut run = Run::new("deploy");
     run.nodes = Some((1..=count).map(name).collect());
     run.batch = Some(Amount::Count(1));
-    let outputs = single
-        .node
-        .request(single.now, RequestId(7), Request::Run(Box::new(run)));
-    single.out.extend(outputs);
+    single.command(Command::Run(Box::new(run)));
 }
 
 /// Acks the offer to a member, as HashiCorp's agent does.
@@ -333,19 +330,20 @@ fn hashicorps_agent_that_refuses_tcp_has_not_started_the_run() {
     let mut single = among_hashicorp(1);
     run_on(&mut single, 1);
     ack_offer(&mut single, 1);
+    single.replies();
     let mut updates = Vec::new();
     while let Some(deadline) = single.node.next_deadline().filter(|_| updates.is_empty()) {
         for Dial { id: stream, .. } in single.dials() {
             single.refuse(stream);
         }
-        single.now = deadline.at;
+        single.now = deadline;
         single.give(Stimulus::Tick);
-        updates.extend(single.node.notes().iter().cloned());
+        updates.extend(single.replies());
     }
-    let Note::Run(_, update) = &updates[1] else {
+    let Reply::Run(update) = &updates[0] else {
         panic!("{updates:?}");
     };
-    assert_matches!(&**update, RunUpdate::Result(_, it) if it.status == RunStatus::Unreachable);
+    assert_matches!(update, RunUpdate::Result(_, it) if it.status == RunStatus::Unreachable);
 }
 
 #[test]
@@ -374,9 +372,7 @@ fn a_drain_lasts_until_hashicorps_agents_have_the_large_events() {
     request(&mut single, first);
     single.command(send_event("config", &[b'y'; 4_000]));
     assert_eq!(single.dials(), []);
-    single.out = single
-        .node
-        .request(single.now, RequestId(7), Request::DrainEvents);
+    single.report(Report::DrainEvents);
     let second = single.dials()[0].id;
     assert!(single.node.is_sending_events());
     request(&mut single, second);

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use villein_core::{Cause, Diagnosis, Reason, Request};
+use villein_core::diagnosis::{Cause, Diagnosis, Reason};
 
 use crate::*;
 
@@ -203,7 +203,7 @@ fn spokes_that_reach_only_their_hub_are_one_short_finding() {
         cluster.cut(&[spoke], &Vec::from_iter(spoke + 1..12));
     }
     let diagnosis = why(&mut cluster, 0, None);
-    let is_link = |it: &&villein_core::Finding| it.cause == Cause::PartialLink;
+    let is_link = |it: &&villein_core::diagnosis::Finding| it.cause == Cause::PartialLink;
     let [finding] = Vec::from_iter(diagnosis.findings.iter().filter(is_link))[..] else {
         panic!("{diagnosis:#?}");
     };
@@ -248,9 +248,9 @@ fn a_send_error_comes_first_and_points_at_the_sender() {
             .unwrap()
             .handle(Input { at, stimulus }),
     );
-    cluster.request(
+    cluster.report(
         0,
-        Request::SendError(to, villein_core::SendError::NotPermitted),
+        Report::SendError(to, villein_core::diagnosis::SendError::NotPermitted),
     );
     cluster.run(12 * SECOND);
     let text = diagnoses(&mut cluster).remove(0).findings.remove(0).text;
@@ -375,7 +375,7 @@ fn a_reported_crash_is_a_fault_on_every_host_after_the_restart() {
 fn a_trouble_of_the_driver_is_reported_until_it_ends_or_is_old() {
     let mut cluster = Cluster::joined(3, |_| ());
     let tell = |cluster: &mut Cluster, text: Option<String>| {
-        cluster.request(2, Request::Trouble(Cause::HandlerStuck, text));
+        cluster.report(2, Report::Trouble(Cause::HandlerStuck, text));
     };
     tell(&mut cluster, Some("ü".repeat(1_000)));
     let wanted = [(Cause::HandlerStuck, name(2))];
@@ -472,7 +472,7 @@ fn a_late_input_is_a_pause_for_as_long_as_it_is_recent() {
     let mut single = SingleNode::with_peers(2, |_| ());
     single.live(5 * SECOND, |_| true);
     assert_eq!(single.node.longest_pause(60 * SECOND), None);
-    single.now = single.node.next_deadline().expect("it probes").at + 3 * SECOND;
+    single.now = single.node.next_deadline().expect("it probes") + 3 * SECOND;
     single.give(Stimulus::Tick);
     single.live(5 * SECOND, |_| true);
     assert_eq!(

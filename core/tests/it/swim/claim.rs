@@ -1,6 +1,6 @@
 //! A name that moves to another address.
 
-use villein_core::Lifeguard;
+use villein_core::config::Lifeguard;
 
 use crate::*;
 

@@ -197,7 +197,7 @@ fn who_agrees_ends_the_exchange_with_the_digest_and_takes_the_clocks() {
         (40, 50, 60)
     );
     assert!(
-        single.node.timer(TimerKind::PushPull).is_some(),
+        single.node.timer(Timer::PushPull).is_some(),
         "the next one is due"
     );
 }
@@ -325,7 +325,7 @@ fn exchanges(cluster: &Cluster) -> usize {
 
 /// Returns the time until the node's next push/pull, in seconds.
 fn due(single: &SingleNode) -> f64 {
-    let at = single.node.timer(TimerKind::PushPull).expect("is due");
+    let at = single.node.timer(Timer::PushPull).expect("is due");
     at.since(single.now).as_secs_f64()
 }
 

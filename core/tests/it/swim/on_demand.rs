@@ -5,7 +5,10 @@ use crate::*;
 /// Lets node 0 ping these nodes. Returns who answered, and how long that took.
 fn pinged(cluster: &mut Cluster, numbers: &[usize]) -> (Vec<Name>, Duration) {
     let names = numbers.iter().copied().map(name).collect();
-    let (id, began) = (cluster.request(0, Request::Ping(names)), cluster.now);
+    let (id, began) = (
+        RequestId(cluster.command(0, Command::Ping(names))),
+        cluster.now,
+    );
     loop {
         if let Some(mut answered) = results(cluster, id).pop() {
             answered.sort();
@@ -17,11 +20,11 @@ fn pinged(cluster: &mut Cluster, numbers: &[usize]) -> (Vec<Name>, Duration) {
 }
 
 fn results(cluster: &Cluster, wanted: RequestId) -> Vec<Vec<Name>> {
-    let result = |it: &NoteRecord| match &it.note {
-        Note::Pinged(id, answered) if *id == wanted => Some(answered.clone()),
+    let result = |it: &ReplyRecord| match &it.reply {
+        Reply::Pinged(answered) if it.id == wanted => Some(answered.clone()),
         _ => None,
     };
-    cluster.observed.notes.iter().filter_map(result).collect()
+    cluster.observed.replies.iter().filter_map(result).collect()
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn another_agent_at_the_address_does_not_answer_for_a_member() {
 fn each_of_too_many_requests_gets_one_result() {
     let mut cluster = Cluster::joined(3, |_| ());
     cluster.cut(&[0], &[1]);
-    let request = |_| cluster.request(0, Request::Ping(vec![name(1), name(2)]));
+    let request = |_| RequestId(cluster.command(0, Command::Ping(vec![name(1), name(2)])));
     let ids = Vec::from_iter((0..=limits::PING_REQUESTS_MAX).map(request));
     cluster.run(2 * SECOND);
     assert!(ids.iter().all(|&id| results(&cluster, id).len() == 1));

@@ -1,6 +1,7 @@
 //! The probe cycle, its relays and the health score (protocol.md 1.4, 1.5).
 
-use villein_core::{Coordinate, Lifeguard, NackTiming};
+use villein_core::config::{Lifeguard, NackTiming};
+use villein_core::diagnosis::Coordinate;
 
 use crate::*;
 
@@ -370,6 +371,9 @@ fn a_late_ack_without_a_coordinate_counts_as_a_direct_answer() {
         single.wait(600 * MILLISECOND);
         single.ack(target, seq);
     }
-    assert_eq!(single.node.reach(), villein_core::Reach::default());
+    assert_eq!(
+        single.node.reach(),
+        villein_core::diagnosis::Reach::default()
+    );
     assert!(single.node.late_acks().is_some());
 }

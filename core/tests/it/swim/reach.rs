@@ -1,6 +1,6 @@
 //! The knowledge of a node about its connections to live members, and two members with one address.
 
-use villein_core::Reach;
+use villein_core::diagnosis::Reach;
 
 use crate::*;
 

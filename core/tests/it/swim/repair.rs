@@ -28,14 +28,26 @@ enum Peer {
     AnswersAfterTagChange,
 }
 
+/// Takes the members with which the node has begun a repair since the last call.
+fn repaired_with(single: &mut SingleNode) -> Vec<Name> {
+    let mut names = Vec::new();
+    single.out.retain(|output| match output {
+        Output::Log(log) if let Log::Repairing(name) = &**log => {
+            names.push(name.clone());
+            false
+        }
+        _ => true,
+    });
+    names
+}
+
 /// Lets node `from` ping once per second for five minutes. Returns the number of repairs.
 fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) -> u32) -> usize {
     let mut count = 0;
     for second in 0..300 {
         let checksum = Mark::Checksum(Checksum::new(checksum(second))).encoded();
         single.hear(from, &[ping(7), checksum]);
-        let notes = single.node.notes().iter();
-        count += notes.filter(|it| matches!(it, Note::Repairing(_))).count();
+        count += repaired_with(&mut single).len();
         for _ in 0..10 {
             single.wait(100 * MILLISECOND);
             for Dial { id, .. } in single.exchanges() {
@@ -137,12 +149,11 @@ fn a_distrustful_node_repairs_only_with_a_proven_member() {
     let mut peers = Vec::new();
     for _ in 0..30 {
         single.hear(61, &[ping(7), Mark::Checksum(Checksum::new(1)).encoded()]);
-        let notes = single.node.notes().iter();
-        peers.extend(notes.filter(|it| matches!(it, Note::Repairing(_))).cloned());
+        peers.extend(repaired_with(&mut single));
         single.live(100 * MILLISECOND, |number| number == 1);
     }
     peers.dedup();
-    assert_eq!(peers, [Note::Repairing(name(1))]);
+    assert_eq!(peers, [name(1)]);
 }
 
 fn checksum_in(bytes: &[u8]) -> Option<Checksum> {

@@ -67,7 +67,7 @@ fn suspect_about_suspect_by_a_new_accuser_confirms_and_is_passed_on() {
 fn suspicion_end(single: &SingleNode) -> Time {
     let deadline = single
         .node
-        .timer(TimerKind::Suspicion(villein_core::internal::types::Slot(3)));
+        .timer(Timer::Suspicion(villein_core::internal::types::Slot(3)));
     deadline.expect("n1 stands in the fourth place and is suspected")
 }
 

@@ -83,8 +83,7 @@ fn a_join_waits_for_its_upload_until_that_stalls() {
     let id = connect(&mut single, 1);
     for _ in 0..3 {
         single.wait(PAUSE);
-        let progress = Request::StreamSent(id, STEP);
-        assert_eq!(single.node.request(single.now, RequestId(2), progress), []);
+        single.stream(id, StreamEvent::Sent(STEP));
     }
     single.wait(PAUSE);
     assert_eq!(single.replies(), []);
@@ -109,8 +108,7 @@ fn no_push_pull_lasts_for_ever() {
     let id = connect(&mut single, 1);
     for _ in 0..limits::STREAM_TIMEOUTS_MAX * 10 {
         assert_eq!(single.replies(), []);
-        let progress = Request::StreamSent(id, STEP);
-        single.node.request(single.now, RequestId(2), progress);
+        single.stream(id, StreamEvent::Sent(STEP));
         single.wait(SECOND);
     }
     assert_eq!(contacted(&mut single), [0]);
@@ -156,7 +154,7 @@ fn a_slow_join_does_not_delay_the_next_command() {
 
 #[test]
 fn a_slow_seed_does_not_keep_retry_join_from_the_next_one() {
-    let mut single = SingleNode::with_options(&Options::default(), |config| {
+    let mut single = SingleNode::unstarted(|config| {
         let targets = [1, 2].map(|it| addr(it).to_string());
         config.serf.retry_join = retry_join(&[&targets[0], &targets[1]], 30 * SECOND, 0);
     });
@@ -171,7 +169,7 @@ fn a_slow_seed_does_not_keep_retry_join_from_the_next_one() {
 
 #[test]
 fn a_slow_seed_does_not_hold_up_the_next_attempt() {
-    let mut single = SingleNode::with_options(&Options::default(), |config| {
+    let mut single = SingleNode::unstarted(|config| {
         let targets = [1, 2].map(|it| addr(it).to_string());
         config.serf.retry_join = retry_join(&[&targets[0], &targets[1]], 2 * SECOND, 0);
         config.serf.reconnect_interval = Duration::ZERO;
@@ -181,8 +179,7 @@ fn a_slow_seed_does_not_hold_up_the_next_attempt() {
     let slow = connect(&mut single, 1);
     let mut dialed = Vec::new();
     for _ in 0..20 {
-        let progress = Request::StreamSent(slow, STEP);
-        single.node.request(single.now, RequestId(2), progress);
+        single.stream(slow, StreamEvent::Sent(STEP));
         single.wait(SECOND);
         for Dial { id, to } in single.exchanges() {
             dialed.push(to);
@@ -199,7 +196,7 @@ fn a_slow_seed_does_not_hold_up_the_next_attempt() {
 
 #[test]
 fn a_slow_seed_that_fails_counts_towards_the_retry_limit() {
-    let mut single = SingleNode::with_options(&Options::default(), |config| {
+    let mut single = SingleNode::unstarted(|config| {
         config.serf.retry_join = retry_join(&[&addr(1).to_string()], 2 * SECOND, 1);
     });
     single.give(Stimulus::Tick);
@@ -252,8 +249,7 @@ fn only_a_few_slow_targets_share_the_link() {
             streams.push(id);
         }
         for &id in &streams {
-            let progress = Request::StreamSent(id, STEP);
-            single.node.request(single.now, RequestId(2), progress);
+            single.stream(id, StreamEvent::Sent(STEP));
         }
         single.wait(SECOND);
     }
@@ -270,8 +266,7 @@ fn a_reconnect_waits_for_the_large_states_of_two_peers_but_not_of_one() {
             streams.push(connect(&mut single, number));
             for _ in 0..10 {
                 for &id in &streams {
-                    let progress = Request::StreamSent(id, STEP);
-                    single.node.request(single.now, RequestId(2), progress);
+                    single.stream(id, StreamEvent::Sent(STEP));
                 }
                 single.wait(SECOND);
             }

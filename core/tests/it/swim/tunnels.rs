@@ -76,5 +76,5 @@ fn events_that_are_discarded_for_lack_of_a_join_are_counted() {
     single.wait(3 * SECOND - MILLISECOND);
     single.now = single.now + MILLISECOND;
     single.give(Stimulus::Tick);
-    assert!(single.node.notes().contains(&Note::Discarded(2)));
+    assert!(single.has_logged(&Log::Discarded(2)));
 }

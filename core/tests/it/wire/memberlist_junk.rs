@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use villein_core::config::Wire;
+use villein_core::error::WireError;
 use villein_core::internal::limits;
 use villein_core::internal::msgpack::{Dialect, Writer};
 use villein_core::internal::wire::keyring::Keyring;
@@ -12,7 +14,7 @@ use villein_core::internal::wire::{
     Budget, Envelope, Incoming, Message, Pieces, SerfMessage, StreamMessage, memberlist,
     open_stream,
 };
-use villein_core::{Filter, Stimulus, StreamEvent, StreamId, Wire, WireError};
+use villein_core::{Filter, Stimulus, StreamEvent, StreamId};
 use villein_testing::{Random, unhex};
 
 use super::memberlist_vectors::{Vector, open_whole_stream, read_stream, vectors};

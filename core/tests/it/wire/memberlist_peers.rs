@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::config::{Versions, Wire};
+use villein_core::diagnosis::{Encoding, SwimState};
+use villein_core::error::{CommandError, WireError};
 use villein_core::internal::limits;
 use villein_core::internal::msgpack::{Dialect, Writer};
 use villein_core::internal::types::SeqNo;
@@ -15,9 +18,8 @@ use villein_core::internal::wire::{
     SerfMessage, StreamMessage, stream_encoding, tags,
 };
 use villein_core::{
-    Command, CommandError, Config, Encoding, GossipAddr, LamportTime, Log, Meta, Output, Profile,
-    Reply, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, SwimState, Tags, Time,
-    UserEvent, Versions, Wire, WireError,
+    Command, Config, GossipAddr, LamportTime, Log, Meta, Output, Profile, Reply, Stimulus,
+    StreamAction, StreamError, StreamEvent, StreamId, Tags, Time, UserEvent,
 };
 
 use crate::harness::{SingleNode, accused, addr, alive, config, name, packet, reply_to, signed};

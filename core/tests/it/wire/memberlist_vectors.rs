@@ -2,6 +2,8 @@
 //! values that an independent decoder reports, and encodes to the captured bytes.
 
 use serde_json::{Map, Value, json};
+use villein_core::diagnosis::Encoding;
+use villein_core::error::WireError;
 use villein_core::internal::wire::keyring::Keyring;
 use villein_core::internal::wire::memberlist::{
     PacketForm, Progress, encode, seal_parts, seal_stream,
@@ -10,7 +12,7 @@ use villein_core::internal::wire::{
     Accused, Ack, Alive, Budget, Envelope, Incoming, IndirectPing, Intent, Message, NodeState,
     Pieces, Ping, PushPull, QueryResponse, ReplyTo, SerfMessage, StreamMessage, open_stream, tags,
 };
-use villein_core::{Encoding, Filter, Key, Meta, WireError};
+use villein_core::{Filter, Key, Meta};
 use villein_testing::unhex;
 
 /// One captured datagram, or all bytes that one side sent on a stream.

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
+use villein_core::config::Versions;
+use villein_core::diagnosis::SwimState;
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::{
     Accused, Ack, Alive, EventsAt, Fired, IndirectPing, Intent, Message, NodeState, Ping, PushPull,
     Query, QueryResponse, Relay, ReplyTo, SerfMessage, SerfState, StreamMessage,
 };
-use villein_core::{
-    Filter, GossipAddr, Incarnation, LamportTime, Meta, Name, QueryId, SwimState, UserEvent,
-    Versions,
-};
+use villein_core::{Filter, GossipAddr, Incarnation, LamportTime, Meta, Name, QueryId, UserEvent};
 
 use super::{NODES, addr, name};
 use crate::pick::Pick;

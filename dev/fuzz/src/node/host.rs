@@ -8,10 +8,11 @@ use std::mem;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
 use villein_core::internal::{limits, may_exceed_packet, may_fill_lone_packet};
+use villein_core::run::{RunId, RunOffer, RunResult, RunStatus, RunStep};
 use villein_core::{
-    Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist,
-    PersistError, PersistId, QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult,
-    RunStatus, Saved, Seed, Stimulus, StreamAction, StreamEvent, StreamId, Time,
+    Activity, Config, Event, EventId, Input, Name, Node, Output, Persist, PersistError, PersistId,
+    QueryKey, Reply, Report, RequestId, ResolveId, Saved, Seed, Stimulus, StreamAction,
+    StreamEvent, StreamId, Time,
 };
 
 /// Maximum number of outputs for one input. A node sends one message at a time to each member,
@@ -22,7 +23,6 @@ pub(super) struct Host {
     pub(super) node: Node,
     /// A copy from a checkpoint, which must behave like the node.
     twin: Option<Node>,
-    options: Options,
     saved: Saved,
     pub(super) streams: BTreeSet<StreamId>,
     pub(super) lookups: BTreeSet<ResolveId>,
@@ -30,10 +30,8 @@ pub(super) struct Host {
     /// Why the last write has failed. Later ones fail too, until an input says that one has succeeded.
     pub(super) disk_error: Option<PersistError>,
     pub(super) unanswered: BTreeSet<RequestId>,
-    /// The requests that have started a run.
-    runs: BTreeSet<RequestId>,
-    /// The requests with which a healthy driver would answer the notes so far.
-    pub(super) owed: VecDeque<Request>,
+    /// The reports with which a healthy driver would answer the outputs so far.
+    pub(super) owed: VecDeque<Report>,
     pub(super) last_query: Option<QueryKey>,
     pub(super) last_run: RunId,
     pub(super) events: Vec<EventId>,
@@ -42,23 +40,21 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(config: Config, options: Options, seed: u64) -> Self {
-        Self::start(config, options, seed, Time::ZERO, Saved::default())
+    pub(super) fn new(config: Config, seed: u64) -> Self {
+        Self::start(config, seed, Time::ZERO, Saved::default())
     }
 
-    fn start(config: Config, options: Options, seed: u64, at: Time, saved: Saved) -> Self {
-        let node = Node::with_options(config, &options, Seed::simulated(seed), at, saved.clone());
+    fn start(config: Config, seed: u64, at: Time, saved: Saved) -> Self {
+        let node = Node::new(config, Seed::simulated(seed), at, saved.clone());
         Self {
             node: node.expect("the settings are valid"),
             twin: None,
-            options,
             saved,
             streams: BTreeSet::new(),
             lookups: BTreeSet::new(),
             writes: BTreeSet::new(),
             disk_error: None,
             unanswered: BTreeSet::new(),
-            runs: BTreeSet::new(),
             owed: VecDeque::new(),
             last_query: None,
             last_run: RunId(0),
@@ -73,7 +69,7 @@ impl Host {
         *self = Self {
             last_run: self.last_run,
             seen: mem::take(&mut self.seen),
-            ..Self::start(config, self.options.clone(), seed, at, saved)
+            ..Self::start(config, seed, at, saved)
         };
     }
 
@@ -101,6 +97,7 @@ impl Host {
                 self.see("Command", command);
                 self.unanswered.insert(*id);
             }
+            Stimulus::Report(report) => self.see("Report", report),
             Stimulus::Datagram { bytes, .. } => self.see_queries(bytes),
             Stimulus::Resolved { id, .. } => _ = self.lookups.remove(id),
             Stimulus::Persisted { id, result } => {
@@ -130,37 +127,14 @@ impl Host {
         outputs
     }
 
-    pub(super) fn request(&mut self, at: Time, id: RequestId, request: &Request) -> Vec<Output> {
-        self.see("Request", request);
-        if matches!(
-            request,
-            Request::Run(_)
-                | Request::Ping(_)
-                | Request::FindReleases(_)
-                | Request::JoinDiscovered(_)
-        ) {
-            self.unanswered.insert(id);
-        }
-        if matches!(request, Request::Run(_)) {
-            self.runs.insert(id);
-        }
-        let outputs = self.feed(at, |node| node.request(at, id, request.clone()));
-        if let Request::EndRun(run) = request
-            && self.runs.remove(run)
-        {
-            self.unanswered.remove(run);
-        }
-        outputs
-    }
-
     fn feed(&mut self, at: Time, input: impl Fn(&mut Node) -> Vec<Output>) -> Vec<Output> {
         let node = &mut self.node;
         let incarnation = node.alive().incarnation;
-        let mut outputs = input(node);
+        let outputs = input(node);
         if let Some(twin) = &mut self.twin {
             assert_eq!(
-                (&input(twin), twin.notes(), twin.next_deadline()),
-                (&outputs, node.notes(), node.next_deadline()),
+                (&input(twin), twin.next_deadline()),
+                (&outputs, node.next_deadline()),
                 "the restored node does something else"
             );
         }
@@ -168,10 +142,7 @@ impl Host {
         assert!(outputs.len() <= OUTPUTS_MAX, "{} outputs", outputs.len());
         assert!(node.alive().incarnation >= incarnation);
         if let Some(deadline) = node.next_deadline() {
-            assert!(deadline.at > at, "{deadline:?} is due and not fired");
-        }
-        for note in node.notes().to_vec() {
-            self.on_note(note, &mut outputs);
+            assert!(deadline > at, "{deadline:?} is due and not fired");
         }
         outputs.iter().for_each(|output| self.on_output(output));
         outputs
@@ -205,61 +176,49 @@ impl Host {
                     Reply::Failed(error) => self.see("CommandError", error),
                     reply => self.see("Reply", reply),
                 }
-                let has_more = matches!(
-                    **reply,
-                    Reply::QueryStarted | Reply::QueryAck { .. } | Reply::QueryResponse { .. }
-                );
-                self.on_answer(*id, !has_more, reply);
+                if let Reply::Run(update) = &**reply {
+                    self.see("RunUpdate", update);
+                }
+                assert!(self.unanswered.contains(id), "nobody waits for {reply:?}");
+                if reply.is_last() {
+                    self.unanswered.remove(id);
+                }
             }
             Output::Event(event) => match &**event {
                 Event::Query(query) => self.last_query = Some(query.key),
                 Event::User(event) => self.events.push(EventId::of(event)),
                 Event::Members { kind, .. } => self.see("Member", kind),
-                _ => {}
+                event => self.see("Event", event),
             },
             Output::Log(log) => {
                 let line = log.to_string();
                 self.seen
                     .insert(Vec::from_iter(line.split(' ').take(2)).join(" "));
             }
+            Output::Run { step, offer } => self.on_run(*step, offer),
+            Output::DatagramFromNewPort { to, .. } => {
+                self.see("Output", output);
+                self.owed.push_back(Report::SentFromNewPort(*to));
+            }
+            Output::Attempt { .. } | Output::Measurement(_) => {}
         }
     }
 
-    fn on_note(&mut self, note: Note, outputs: &mut Vec<Output>) {
-        self.see("Note", &note);
-        assert_ne!(note.to_string(), "");
-        if let Some((id, is_last)) = note.answers() {
-            self.on_answer(id, is_last, &note);
-        }
-        match note {
-            Note::Run(_, update) => self.see("RunUpdate", &update),
-            Note::RunOffered(offer) => {
+    fn on_run(&mut self, step: RunStep, offer: &RunOffer) {
+        self.see("RunStep", &step);
+        match step {
+            RunStep::Offered => {
                 self.last_run = offer.id;
-                self.owed.push_back(Request::RunReady(offer.id));
+                self.owed.push_back(Report::RunReady(offer.id));
             }
             // An empty payload stands for a handler that hangs. A long one has an output that is fetched.
-            Note::RunConfirmed(offer) if !offer.payload.is_empty() => {
+            RunStep::Confirmed if !offer.payload.is_empty() => {
                 let mut result = RunResult::new(RunStatus::Ok, "");
                 result.stdout = offer.payload.repeat(8);
                 self.owed
-                    .push_back(Request::RunEnded(offer.id, result.into()));
+                    .push_back(Report::RunEnded(offer.id, result.into()));
             }
-            Note::SendFromNewPort(to, bytes) => {
-                outputs.push(Output::Datagram {
-                    activity: Activity::Serf,
-                    to,
-                    bytes,
-                });
-                self.owed.push_back(Request::SentFromNewPort(to));
-            }
-            _ => {}
-        }
-    }
-
-    fn on_answer(&mut self, id: RequestId, is_last: bool, answer: &dyn Debug) {
-        assert!(self.unanswered.contains(&id), "nobody waits for {answer:?}");
-        if is_last {
-            self.unanswered.remove(&id);
+            RunStep::Confirmed | RunStep::Withdrawn => {}
         }
     }
 
@@ -334,9 +293,9 @@ fn check_upgrade(node: &Node, mut checkpoint: Vec<u8>) {
     assert_eq!(kept(&restored), kept(node));
     restored.check().expect("the invariants hold");
     for _ in 0..5 {
-        let at = restored.next_deadline().map_or(Time::ZERO, |next| next.at);
+        let at = restored.next_deadline().unwrap_or(Time::ZERO);
         let stimulus = Stimulus::Tick;
-        restored.handle(Input { at, stimulus });
+        _ = restored.handle(Input { at, stimulus });
         restored.check().expect("the invariants hold");
     }
 }

@@ -8,7 +8,7 @@
 //! | `mod.rs` | Chooses the steps |
 //! | `world.rs` | The clock and the network |
 //! | `host.rs` | One node, and the checks of the driver's contract |
-//! | `operator.rs` | Settings, commands and requests |
+//! | `operator.rs` | Settings, commands and reports |
 //! | `forge.rs` | Messages that no node has sent |
 //! | `tamper.rs` | Changes to messages that a node has sent |
 
@@ -22,10 +22,12 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use villein_core::diagnosis::Encoding;
+use villein_core::error::WireError;
 use villein_core::internal::wire::seal_stream;
 use villein_core::{
-    Activity, Backlog, Command, Encoding, Name, PersistError, PersistId, ResolveError, ResolveId,
-    Stimulus, StreamError, StreamEvent, StreamId, WireError,
+    Activity, Backlog, Command, Name, PersistError, PersistId, ResolveError, ResolveId, Stimulus,
+    StreamError, StreamEvent, StreamId,
 };
 
 use crate::pick::Pick;
@@ -49,7 +51,7 @@ pub(crate) fn run(bytes: &[u8]) {
     history(bytes);
 }
 
-/// Runs a cluster as the bytes decide. Returns the kinds of commands, requests, messages and outputs
+/// Runs a cluster as the bytes decide. Returns the kinds of commands, reports, messages and outputs
 /// that have occurred, so that a test notices if the driver no longer reaches one.
 ///
 /// # Panics
@@ -109,13 +111,13 @@ fn step(world: &mut World, pick: &mut Pick<'_>) {
             world.arrivals.extend(delayed);
         }
         14..17 => deliver_forged(world, to, pick),
-        17..22 => {
+        17..23 => {
             let command = operator::command(&world.hosts[to], pick);
             world.command(to, command);
         }
-        22..27 => {
-            let request = operator::request(&world.hosts[to], pick);
-            world.request(to, request);
+        23..27 => {
+            let report = operator::report(&world.hosts[to], pick);
+            world.report(to, report);
         }
         27..31 => {
             let stimulus = driver_input(&world.hosts[to], pick);
@@ -173,7 +175,7 @@ fn deliver_forged(world: &mut World, to: usize, pick: &mut Pick<'_>) {
         };
         let postponed = Backlog::default().postpone(&world.hosts[to].node, &stimulus);
         if let Some(answers) = postponed.and_then(|it| it.answers) {
-            world.request(to, answers);
+            world.report(to, answers);
         }
         Arrival::Datagram(from, bytes)
     };
@@ -183,12 +185,20 @@ fn deliver_forged(world: &mut World, to: usize, pick: &mut Pick<'_>) {
 /// Returns an input that comes from the operating system. Its id may be one that the node does not know.
 fn driver_input<'a>(host: &host::Host, pick: &mut Pick<'a>) -> Stimulus<'a> {
     let (peer, activity) = (addr(pick.below(NODES + 1)), pick.one_of(&ACTIVITIES));
-    match pick.below(12) {
+    match pick.below(14) {
         0 => Stimulus::SendFailed { to: peer, activity },
         1 => Stimulus::Stalled { activity },
         2 => Stimulus::Resumed { activity },
         3 => Stimulus::Entropy {
             bytes: [pick.byte(); 32],
+        },
+        12 => Stimulus::Suspended {
+            length: pick.one_of(&[Duration::from_secs(60), Duration::MAX]),
+            entropy: [pick.byte(); 32],
+        },
+        13 => Stimulus::Stream {
+            id: pick.among(&host.streams).unwrap_or(StreamId(0)),
+            event: StreamEvent::Sent(pick.one_of(&[0, 10_000, usize::MAX])),
         },
         4 => Stimulus::Datagram {
             from: peer,

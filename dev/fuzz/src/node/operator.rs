@@ -1,11 +1,13 @@
-//! What a program can ask of a node: its settings, and every command and request.
+//! What a program can ask of a node: its settings, and every command and report.
 
 use std::time::Duration;
 
+use villein_core::config::{Coalesce, DeliveryConfig, RetryJoin, SnapshotConfig, Wire};
+use villein_core::diagnosis::{Cause, SendError};
+use villein_core::run::{Amount, InheritedHandlers, InheritedRun, Run, RunResult, RunStatus};
 use villein_core::{
-    Amount, Cause, Coalesce, Command, Config, InheritedHandlers, InheritedRun, JoinTarget, Key,
-    KeyRequest, Loss, Options, Profile, QueryId, QueryKey, Question, Request, RequestId, RetryJoin,
-    Run, RunResult, RunStatus, SendError, SnapshotConfig, StreamId, Tags, Wire,
+    Command, Config, JoinTarget, Key, KeyRequest, Loss, Profile, QueryId, QueryKey, Question,
+    Report, RequestId, Tags,
 };
 
 use super::forge::{filters, ltime, member, text};
@@ -15,7 +17,7 @@ use crate::pick::Pick;
 
 const KEYS: [[u8; 16]; 3] = [[1; 16], [2; 16], [3; 16]];
 
-pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<(Config, Options)> {
+pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<Config> {
     let profile = pick.one_of(&[Profile::Local, Profile::Lan]);
     let wire = pick.one_of(&[Wire::Auto, Wire::Native, Wire::Memberlist]);
     let keys = &KEYS[..pick.below(3)];
@@ -53,22 +55,23 @@ pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<(Config, Options)> {
         serf.reconnect_timeout = Duration::from_secs(60);
         serf.tombstone_timeout = Duration::from_secs(40);
         config.swim.tombstone = Duration::from_secs(120);
-        let options = Options {
+        config.delivery = DeliveryConfig {
             replay: pick.coin(),
             direct_send: !pick.one_in(4),
             accept_runs: !pick.one_in(8),
             run_handlers: !pick.one_in(4),
-            is_embedded: pick.coin(),
             reports_handled: pick.coin(),
-            bind_port: pick.coin().then_some(7947),
         };
-        (config, options)
+        config.bind_port = pick.coin().then_some(7947);
+        config.is_standalone = pick.coin();
+        config.measure = pick.coin();
+        config
     };
     (0..NODES).map(of_node).collect()
 }
 
 pub(super) fn command(host: &Host, pick: &mut Pick<'_>) -> Command {
-    match pick.below(24) {
+    match pick.below(31) {
         0..3 => Command::Join {
             targets: pick.list(3, target),
             replay: pick.coin(),
@@ -97,7 +100,7 @@ pub(super) fn command(host: &Host, pick: &mut Pick<'_>) -> Command {
             query: query(host, pick),
             payload: payload(pick).into(),
         },
-        18 => Command::EndQuery(running(host, pick)),
+        18 => Command::JoinDiscovered(pick.list(3, target)),
         19 if pick.coin() => Command::ReplaceTags(tags(pick)),
         19 => Command::SetTags {
             set: tags(pick),
@@ -113,53 +116,50 @@ pub(super) fn command(host: &Host, pick: &mut Pick<'_>) -> Command {
                 _ => KeyRequest::Status,
             })
         }
-        _ => Command::Why(pick.maybe(member)),
+        22 | 23 => Command::Why(pick.maybe(member)),
+        24 => Command::Ping(pick.list(3, member)),
+        25 => Command::FindReleases(pick.list(3, member)),
+        _ => Command::Run(run(pick).into()),
     }
 }
 
-pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
-    match pick.below(30) {
-        0 => Request::JoinDiscovered(pick.list(3, target)),
-        1 => Request::Decline(query(host, pick)),
-        2 => Request::PauseResponses(running(host, pick)),
-        3 => Request::ResumeResponses(running(host, pick)),
-        4 => Request::RecordUnhandled {
-            started: ltime(pick),
-            waiting: pick.list(3, ltime),
-        },
-        5 => Request::StopRun(running(host, pick)),
-        6 => Request::EndRun(running(host, pick)),
-        7 => Request::RunReady(host.last_run),
-        8 => Request::RunEnded(host.last_run, result(pick).into()),
-        9 => Request::Trouble(pick.one_of(Cause::ALL), pick.maybe(sentence)),
-        10 => Request::SentFromNewPort(addr(pick.below(NODES))),
-        11 => Request::PauseEvents,
-        12 => Request::ResumeEvents,
-        13 => Request::EventDropped(
+pub(super) fn report(host: &Host, pick: &mut Pick<'_>) -> Report {
+    match pick.below(20) {
+        1 => Report::Decline(query(host, pick)),
+        2 => Report::PauseResponses(running(host, pick)),
+        3 => Report::ResumeResponses(running(host, pick)),
+        4 => Report::Exiting,
+        5 => Report::StopRun(running(host, pick)),
+        6 => Report::Abandon(running(host, pick)),
+        7 => Report::RunReady(host.last_run),
+        8 => Report::RunEnded(host.last_run, result(pick).into()),
+        9 => Report::Trouble(pick.one_of(Cause::ALL), pick.maybe(sentence)),
+        10 => Report::SentFromNewPort(addr(pick.below(NODES))),
+        11 => Report::PauseEvents,
+        12 => Report::ResumeEvents,
+        13 => Report::EventDropped(
             ltime(pick),
             pick.one_of(&[Loss::HandlerQueue, Loss::RpcStream]),
         ),
-        14 => Request::DrainEvents,
-        15 => Request::RunsWaitFor(sentence(pick)),
-        16 => Request::Ping(pick.list(3, member)),
+        14 => Report::DrainEvents,
+        15 => Report::RunsWaitFor(sentence(pick)),
         17 => {
             let handlers = match pick.below(3) {
                 0 => InheritedHandlers::Running,
                 1 => InheritedHandlers::Ended,
                 _ => InheritedHandlers::Finished(result(pick)),
             };
-            Request::RunInherited(InheritedRun::new(host.last_run, pick.coin(), handlers).into())
+            Report::RunInherited(InheritedRun::new(host.last_run, pick.coin(), handlers).into())
         }
-        18 => Request::EventsHandled(
+        18 => Report::EventsHandled(
             host.events
                 .iter()
                 .copied()
                 .filter(|_| pick.coin())
                 .collect(),
         ),
-        19 => Request::HurryLeave,
-        20 => Request::AskReleases(pick.list(3, member)),
-        21 => Request::SendError(
+        0 => Report::AskReleases(pick.list(3, member)),
+        16 => Report::SendError(
             addr(pick.below(NODES)),
             pick.one_of(&[
                 SendError::AddressFamily,
@@ -167,14 +167,8 @@ pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
                 SendError::NoRoute,
             ]),
         ),
-        22 => Request::StreamSent(
-            pick.among(&host.streams).unwrap_or(StreamId(0)),
-            pick.one_of(&[0, 10_000, usize::MAX]),
-        ),
-        23 => Request::FindReleases(pick.list(3, member)),
-        24 => Request::Suspended(pick.one_of(&[Duration::from_secs(60), Duration::MAX])),
-        25 if !host.events.is_empty() => Request::EventReady(pick.one_of(&host.events)),
-        _ => Request::Run(run(pick).into()),
+        19 if !host.events.is_empty() => Report::EventReady(pick.one_of(&host.events)),
+        _ => Report::Hurry,
     }
 }
 

@@ -1,13 +1,14 @@
 //! Changes packets on their way. Most changes affect the messages inside, and the packet is then sealed
 //! again, so that it passes the checksum and decryption.
 
+use villein_core::StreamId;
+use villein_core::diagnosis::Encoding;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::wire::memberlist::{PacketForm, Progress};
 use villein_core::internal::wire::{
     Budget, Envelope, Incoming, Message, Pieces, SerfMessage, StreamMessage, native, open_stream,
     seal_stream,
 };
-use villein_core::{Encoding, StreamId};
 
 use super::NONCE;
 use super::world::Arrival;

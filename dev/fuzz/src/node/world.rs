@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::{
-    Command, Config, Options, Output, Request, RequestId, Stimulus, StreamAction, StreamError,
-    StreamEvent, StreamId, Time,
+    Command, Config, Output, Report, RequestId, Stimulus, StreamAction, StreamError, StreamEvent,
+    StreamId, Time,
 };
 
 use super::host::Host;
@@ -35,10 +35,10 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(settings: Vec<(Config, Options)>) -> Self {
+    pub(super) fn new(settings: Vec<Config>) -> Self {
         let hosts = (0..)
             .zip(settings)
-            .map(|(seed, (config, options))| Host::new(config, options, seed));
+            .map(|(seed, config)| Host::new(config, seed));
         let mut world = Self {
             hosts: hosts.collect(),
             now: Time::ZERO,
@@ -70,10 +70,8 @@ impl World {
         self.give(number, Stimulus::Command { id, command });
     }
 
-    pub(super) fn request(&mut self, number: usize, request: Request) {
-        let id = RequestId(self.next_serial());
-        let outputs = self.hosts[number].request(self.now, id, &request);
-        self.transmit(number, outputs);
+    pub(super) fn report(&mut self, number: usize, report: Report) {
+        self.give(number, Stimulus::Report(report));
     }
 
     pub(super) fn restart(&mut self, number: usize) {
@@ -113,7 +111,7 @@ impl World {
     /// Fires the next timer. Returns `false` if the time has reached `end` without one.
     fn fire_next(&mut self, end: Time) -> bool {
         let deadlines = (0..NODES)
-            .filter_map(|number| Some((self.hosts[number].node.next_deadline()?.at, number)));
+            .filter_map(|number| Some((self.hosts[number].node.next_deadline()?, number)));
         let Some((at, number)) = deadlines.min().filter(|(at, _)| *at <= end) else {
             self.now = end;
             return false;
@@ -132,31 +130,28 @@ impl World {
         } else if let Some(&id) = host.lookups.first() {
             let result = Ok([addr(0)].into());
             self.give(number, Stimulus::Resolved { id, result });
-        } else if let Some(request) = host.owed.pop_front() {
-            self.request(number, request);
+        } else if let Some(report) = host.owed.pop_front() {
+            self.report(number, report);
         } else {
             return false;
         }
         true
     }
 
-    /// Checks that every command and request gets its last answer, even if the network is gone for good.
+    /// Checks that every command gets its last reply, even if the network is gone for good.
     pub(super) fn finish(mut self) -> BTreeSet<String> {
         for number in 0..NODES {
             for activity in ACTIVITIES {
                 self.give(number, Stimulus::Resumed { activity });
             }
             for id in self.hosts[number].unanswered.clone() {
-                self.request(number, Request::ResumeResponses(id));
+                self.report(number, Report::ResumeResponses(id));
             }
             let end = self.now + Duration::from_hours(1);
             while let Some(id) = self.hosts[number].unanswered.first() {
                 assert!(self.now < end, "n{number} never answers {id:?}");
                 if !self.serve(number) {
-                    let next = self.hosts[number]
-                        .node
-                        .next_deadline()
-                        .map_or(end, |it| it.at);
+                    let next = self.hosts[number].node.next_deadline().unwrap_or(end);
                     self.now = next.max(self.now + Duration::from_secs(1));
                     self.give(number, Stimulus::Tick);
                 }

@@ -1,6 +1,7 @@
 //! Peak memory while the largest streams are decoded. Many small items take more memory than their
 //! encoded bytes.
 
+use villein_core::diagnosis::{Encoding, SwimState};
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::limits;
 use villein_core::internal::wire::memberlist::Progress;
@@ -8,7 +9,7 @@ use villein_core::internal::wire::{
     Alive, Envelope, EventsAt, Fired, NodeState, Pieces, PushPull, SerfState, StreamMessage,
     open_stream, seal_stream,
 };
-use villein_core::{Encoding, GossipAddr, LamportTime, Name, SwimState};
+use villein_core::{GossipAddr, LamportTime, Name};
 
 const PLAIN: Keyring = Keyring::empty();
 const ENVELOPE: Envelope<'_> = Envelope {

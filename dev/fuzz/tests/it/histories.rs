@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use villein_core::{Command, Request};
+use villein_core::{Command, Report};
 use villein_fuzz::{history, seeds};
 use villein_testing::{is_thorough, repetitions};
 
@@ -19,11 +19,11 @@ const REACHED: &[&str] = &[
     "Member::Leave",
     "Member::Reap",
     "Member::Update",
-    "Note::Missed",
-    "Note::Pinged",
-    "Note::RunConfirmed",
-    "Note::RunWithdrawn",
-    "Note::SendFromNewPort",
+    "Event::Missed",
+    "Reply::Pinged",
+    "RunStep::Confirmed",
+    "RunStep::Withdrawn",
+    "Output::DatagramFromNewPort",
     "Reply::Keys",
     "Reply::QueryDone",
     "Reply::QueryResponse",
@@ -79,8 +79,8 @@ fn the_contract_holds_whatever_comes() {
         &serde_json::from_str::<Command>(unknown).unwrap_err(),
     ));
     missing.extend(variants(
-        "Request",
-        &serde_json::from_str::<Request>(unknown).unwrap_err(),
+        "Report",
+        &serde_json::from_str::<Report>(unknown).unwrap_err(),
     ));
     missing.retain(|kind| !seen.contains(kind));
     assert!(missing.is_empty(), "no history has {missing:?}");

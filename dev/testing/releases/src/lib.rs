@@ -6,9 +6,10 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
 use villein_core::{
-    Coalesce, Command, Config, Event, Input, Key, Node, Output, Profile, RequestId, RetryJoin,
-    Saved, Seed, SnapshotConfig, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time,
+    Command, Config, Event, Input, Key, Node, Output, Profile, RequestId, Saved, Seed, Stimulus,
+    StreamAction, StreamError, StreamEvent, StreamId, Time,
 };
 
 /// Returns the address of node `number`.
@@ -102,7 +103,7 @@ impl Cluster {
                 self.perform(number, output);
             }
             let nodes = self.nodes.iter();
-            let next = nodes.filter_map(|(&number, node)| Some((node.next_deadline()?.at, number)));
+            let next = nodes.filter_map(|(&number, node)| Some((node.next_deadline()?, number)));
             let Some((at, number)) = next.min().filter(|&(at, _)| at <= end) else {
                 return self.now = end;
             };
@@ -135,8 +136,15 @@ impl Cluster {
             Output::Persist { id, .. } => {
                 self.give(number, Stimulus::Persisted { id, result: Ok(()) });
             }
+            Output::Event(event) if matches!(*event, Event::Contact(_)) => {}
             Output::Event(event) => self.events.push((number, *event)),
-            Output::Resolve { .. } | Output::Reply { .. } | Output::Log(_) => {}
+            Output::Resolve { .. }
+            | Output::Reply { .. }
+            | Output::Log(_)
+            | Output::Run { .. }
+            | Output::Attempt { .. }
+            | Output::Measurement(_)
+            | Output::DatagramFromNewPort { .. } => {}
         }
     }
 

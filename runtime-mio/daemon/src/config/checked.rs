@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use villein_core::{JoinTarget, Level, Profile, Wire};
+use villein_core::config::Wire;
+use villein_core::{JoinTarget, Level, Profile};
 
 use super::refusal::Refusal;
 use super::table::with_agent_settings;

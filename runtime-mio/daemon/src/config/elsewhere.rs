@@ -11,8 +11,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use villein::internal::os::address;
+use villein_core::JoinTarget;
+use villein_core::error::ConfigError;
 use villein_core::internal::forget_after;
-use villein_core::{ConfigError, JoinTarget};
 
 use super::host::check_listeners;
 use super::load::{check_interfaces, extract_commands};

@@ -5,9 +5,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use villein::internal::driver::options::StartError as DriverError;
+use villein_core::config::Wire;
+use villein_core::error::ConfigError;
 use villein_core::internal::keyring::decode_base64;
 use villein_core::internal::limits::{DURATION_MAX, LABEL_BYTES_MAX, USER_EVENT_BYTES_MAX};
-use villein_core::{ConfigError, JoinTarget, Level, Profile, Wire};
+use villein_core::{JoinTarget, Level, Profile};
 
 use super::refusal::Refusal;
 use super::remedies;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use villein::internal::driver::options::StartError as DriverError;
 use villein::internal::os::errors::{is_access_denied, os_error};
-use villein_core::{ConfigError, NameError};
+use villein_core::error::{ConfigError, NameError};
 
 use super::merge::Origins;
 use super::remedies::{self, line};

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use villein::internal::driver::options::Options as DriverOptions;
 use villein::internal::files::recorder::RecordOptions;
 use villein::internal::files::{FileOptions, KeptFile};
-use villein_core::{Coalesce, Config, GossipAddr, Name, RetryJoin, SnapshotConfig, Versions};
+use villein_core::config::{Coalesce, DeliveryConfig, RetryJoin, SnapshotConfig, Versions};
+use villein_core::{Config, GossipAddr, Name};
 
 use super::banner::banner;
 use super::command_line::CommandLine;
@@ -30,13 +31,14 @@ pub fn start_options(
     let reload = reloader(command_line, &config.with_commands(), stored.tags.is_some());
     let mut settings = config.checked;
     let banner = banner(&settings, &plan);
-    let mut options = settings.node_options();
     // The daemon has event handlers, and tells the core about their progress.
-    options.run_handlers = true;
-    options.reports_handled = true;
-    options.is_embedded = false;
+    node.delivery = DeliveryConfig {
+        run_handlers: true,
+        reports_handled: true,
+        ..settings.delivery()
+    };
+    node.is_standalone = true;
     let driver = DriverOptions {
-        node: options,
         advertise: plan.advertise,
         start_join: settings.start_join.clone(),
         seed_commands: crate::seed_command::table(config.commands, settings.retry_interval),
@@ -95,13 +97,13 @@ pub(super) fn node_config(config: &AgentConfig, plan: &StartPlan) -> Config {
 }
 
 impl CheckedSettings {
-    /// Returns the options of the core that settings decide.
-    pub fn node_options(&self) -> villein_core::Options {
-        villein_core::Options {
+    /// Returns the delivery of the core as far as settings decide it.
+    pub fn delivery(&self) -> DeliveryConfig {
+        DeliveryConfig {
             replay: self.replay_on_join,
             direct_send: !self.disable_direct_send,
             accept_runs: !self.disable_runs,
-            ..villein_core::Options::default()
+            ..DeliveryConfig::default()
         }
     }
 
@@ -150,8 +152,9 @@ fn record(settings: &CheckedSettings) -> Option<RecordOptions> {
 mod tests {
     use std::time::Duration;
 
+    use villein_core::JoinTarget;
+    use villein_core::config::Wire;
     use villein_core::internal::limits;
-    use villein_core::{JoinTarget, Wire};
 
     use super::*;
     use crate::EventScript;

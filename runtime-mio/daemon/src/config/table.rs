@@ -407,12 +407,10 @@ mod tests {
             };
             let (mut of_daemon, mut of_program) = (new(), new());
             setting.apply(value, &mut of_daemon);
-            let options = &mut villein_core::Options::default();
             villein_core::internal::settings::agent_keys::apply(
                 &setting.path(),
                 &text,
                 &mut of_program,
-                options,
             )
             .expect("the key is in core/src/api/settings/agent_keys.rs");
             assert_eq!(format!("{of_program:?}"), format!("{of_daemon:?}"));
@@ -424,8 +422,7 @@ mod tests {
         let accepts = |key: &str, text: &str| {
             let addr = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
             let config = &mut Config::new("a".into(), addr.into(), Profile::Lan);
-            let options = &mut villein_core::Options::default();
-            villein_core::internal::settings::agent_keys::apply(key, text, config, options).is_ok()
+            villein_core::internal::settings::agent_keys::apply(key, text, config).is_ok()
         };
         for (key, text) in [
             ("retry_interval", "1s"),

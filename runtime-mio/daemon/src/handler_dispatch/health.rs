@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein::internal::driver::context::Asker;
+use villein_core::diagnosis::Cause;
 use villein_core::internal::faults::BLOCKED_MAX;
 use villein_core::internal::time::About;
-use villein_core::{Cause, Request, Time};
+use villein_core::{Report, Time};
 
 use crate::context::Context;
 use crate::event_filter::EventKind;
@@ -135,10 +135,7 @@ impl Health {
             (None, Some(_)) => None,
             (None, None) => return,
         };
-        context.request(
-            Asker::Nobody,
-            Request::Trouble(Cause::HandlerStuck, congestion),
-        );
+        context.report(Report::Trouble(Cause::HandlerStuck, congestion));
     }
 
     /// Passes on to the metrics what has changed. The first time, it creates all series. An agent

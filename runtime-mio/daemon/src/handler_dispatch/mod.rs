@@ -20,7 +20,8 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein_core::{Event, EventId, LamportTime, Loss, Note, QueryKey, RunStatus, Time};
+use villein_core::run::{RunOffer, RunStatus, RunStep};
+use villein_core::{Event, EventId, LamportTime, Loss, QueryKey, Time};
 
 use self::health::Health;
 pub(crate) use self::health::Load;
@@ -34,7 +35,6 @@ use crate::handlers::running::{Finished, ScriptSettings};
 use crate::handlers::succession::Succession;
 use crate::metrics::collect::Metrics;
 use villein::internal::driver::Stage;
-use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
 use villein::internal::os::errors::os_error;
 
@@ -80,31 +80,37 @@ impl Dispatcher {
         self.start_scripts(context, settings);
     }
 
-    /// Queues, starts or removes a run, and passes on the answer about a missed event.
-    pub(super) fn on_note(
+    /// Queues, starts or removes a run.
+    pub(super) fn on_run(
         &mut self,
         context: &mut Context<'_>,
         settings: &CheckedSettings,
-        note: &Note,
+        step: RunStep,
+        run: &RunOffer,
     ) {
-        match note {
-            Note::RunOffered(run) if is_ending(context) => {
-                let request = decline(run.id, RunStatus::Unreachable, "the agent is stopping");
-                context.request(Asker::Nobody, request);
+        match step {
+            RunStep::Offered if is_ending(context) => {
+                context.report(decline(
+                    run.id,
+                    RunStatus::Unreachable,
+                    "the agent is stopping",
+                ));
             }
-            Note::RunOffered(run) => {
+            RunStep::Offered => {
                 self.handlers
                     .set_run_concurrency(NonZeroUsize::new(settings.run_concurrency));
                 self.handlers
                     .offer(run, &settings.event_handlers, context.logger)
             }
-            Note::RunConfirmed(run) => self.handlers.confirm(run),
-            Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
-            Note::EventConfirmed(id) => return self.handlers.on_attempt(*id, true),
-            Note::EventWithdrawn(id) => return self.handlers.on_attempt(*id, false),
-            _ => return,
+            RunStep::Confirmed => self.handlers.confirm(run),
+            RunStep::Withdrawn => self.handlers.withdraw(run.id),
         }
         self.start_scripts(context, settings);
+    }
+
+    /// Passes on the core's answer about a missed event.
+    pub(super) fn on_attempt(&mut self, event: EventId, may_start: bool) {
+        self.handlers.on_attempt(event, may_start);
     }
 
     fn start_scripts(&mut self, context: &mut Context<'_>, settings: &CheckedSettings) {
@@ -170,7 +176,7 @@ impl Dispatcher {
     /// Tells the core about the progress of runs.
     pub(super) fn report_runs(&mut self, context: &mut Context<'_>) {
         for request in self.handlers.take_requests() {
-            context.request(Asker::Nobody, request);
+            context.report(request);
         }
     }
 
@@ -221,7 +227,7 @@ impl Dispatcher {
             self.start_scripts(context, settings);
         }
         if let Some(request) = self.handlers.take_shortage() {
-            context.request(Asker::Nobody, request);
+            context.report(request);
         }
         self.handlers.save(context.clock.now());
         self.health.forget_removed(&settings.event_handlers);

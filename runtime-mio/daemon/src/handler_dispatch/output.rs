@@ -8,8 +8,9 @@
 //! A script that fails, or writes nothing, does not respond.
 
 use villein::internal::log::Logger;
+use villein_core::error::CommandError;
 use villein_core::internal::escape::Breaks;
-use villein_core::{Command, CommandError, Level, Reply};
+use villein_core::{Command, Level, Reply};
 
 use super::Dispatcher;
 use crate::context::{Context, Response, Ticket};

@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 
-use villein_core::{EventId, RunStatus, Time};
+use villein_core::run::RunStatus;
+use villein_core::{EventId, Time};
 
 use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::process::Script;

@@ -9,7 +9,8 @@ use std::ffi::OsString;
 use std::io;
 use std::net::IpAddr;
 
-use villein_core::{Event, EventId, MemberInfo, Name, QueryKey, RunId, RunOffer, Tags};
+use villein_core::run::{RunId, RunOffer};
+use villein_core::{Event, EventId, MemberInfo, Name, QueryKey, Tags};
 
 use crate::event_filter::EventKind;
 use crate::handlers::event_script::EventScript;
@@ -88,7 +89,11 @@ impl HandlerEvent {
                 query: Some(query.key),
                 run: None,
             },
-            Event::Shutdown(_) => return None,
+            Event::Shutdown(_)
+            | Event::Missed(_)
+            | Event::Contact(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => return None,
         })
     }
 
@@ -266,7 +271,8 @@ fn variable_char(c: char) -> char {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::{GossipAddr, LamportTime, MemberEventKind, Status, UserEvent, Versions};
+    use villein_core::config::Versions;
+    use villein_core::{GossipAddr, LamportTime, MemberEventKind, Status, UserEvent};
 
     fn tags(pairs: &[(&str, &str)]) -> Tags {
         pairs

@@ -59,9 +59,8 @@ use std::sync::Arc;
 
 use mio::Waker;
 use villein::internal::log::Logger;
-use villein_core::{
-    Event, EventId, LamportTime, Level, Loss, QueryKey, Request, RunId, RunOffer, RunStatus,
-};
+use villein_core::run::{RunId, RunOffer, RunStatus};
+use villein_core::{Event, EventId, LamportTime, Level, Loss, QueryKey, Report};
 
 use crate::event_filter::EventKind;
 use crate::handlers::active_event::ActiveEvent;
@@ -113,7 +112,7 @@ pub(crate) struct Handlers {
     /// Queries whose scripts have all ended, or that have none.
     finished_queries: Vec<QueryKey>,
     /// Requests that tell the core about the progress of runs and missed events.
-    requests: Vec<Request>,
+    requests: Vec<Report>,
     /// The handler that keeps runs waiting, as the core was last told.
     blocker: Option<String>,
 }
@@ -233,7 +232,7 @@ impl Handlers {
         // The core's answer is a note, which the outputs of the same input overtake.
         if let Some(id) = id.filter(|&id| self.ready == Some(id) || needs_attempt(id)) {
             if self.ready.replace(id) != Some(id) {
-                self.requests.push(Request::EventReady(id));
+                self.requests.push(Report::EventReady(id));
             }
             return None;
         }
@@ -298,11 +297,11 @@ impl Handlers {
     }
 
     /// Takes the requests that tell the core about the progress of runs.
-    pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+    pub(crate) fn take_requests(&mut self) -> Vec<Report> {
         let blocker = self.find_blocker();
         if blocker != self.blocker {
             if let Some(handler) = &blocker {
-                self.requests.push(Request::RunsWaitFor(handler.clone()));
+                self.requests.push(Report::RunsWaitFor(handler.clone()));
             }
             self.blocker = blocker;
         }
@@ -311,7 +310,7 @@ impl Handlers {
     }
 
     /// Takes the request that tells the core of a shortage, or of its end.
-    pub(crate) const fn take_shortage(&mut self) -> Option<Request> {
+    pub(crate) const fn take_shortage(&mut self) -> Option<Report> {
         self.retries.report.take()
     }
 
@@ -469,7 +468,7 @@ impl Handlers {
             return;
         }
         if let Some(id) = event.run_id() {
-            self.requests.push(Request::RunReady(id));
+            self.requests.push(Report::RunReady(id));
         }
         self.active.push(ActiveEvent {
             run: event.run_id().map(ActiveRun::new),

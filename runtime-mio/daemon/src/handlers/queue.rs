@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use villein_core::RunId;
+use villein_core::run::RunId;
 
 use crate::event_filter::EventKind;
 use crate::handlers::invocation::HandlerEvent;

@@ -17,7 +17,8 @@ use std::mem;
 
 use villein::internal::log::Logger;
 use villein::internal::os::shortage::Shortage;
-use villein_core::{Cause, LamportTime, Request, Time};
+use villein_core::diagnosis::Cause;
+use villein_core::{LamportTime, Report, Time};
 
 use crate::event_filter::EventKind;
 use crate::handlers::active_event::ActiveEvent;
@@ -37,7 +38,7 @@ pub(super) struct Retries {
     /// Set while the core has been told of a shortage, but not of its end.
     is_reported: bool,
     /// The latest news for the core.
-    pub(super) report: Option<Request>,
+    pub(super) report: Option<Report>,
     /// The user events that a script has been given up for.
     pub(super) missed: Vec<LamportTime>,
 }
@@ -97,7 +98,7 @@ impl Retries {
     pub(super) fn on_start(&mut self, retry: &Retry, line: &str, logger: &mut Logger) {
         self.failures = None;
         if mem::take(&mut self.is_reported) {
-            self.report = Some(Request::Trouble(Cause::Shortage, None));
+            self.report = Some(Report::Trouble(Cause::Shortage, None));
         }
         if retry.is_repeating {
             logger.info(format_args!("agent: Script '{line}' has started"));

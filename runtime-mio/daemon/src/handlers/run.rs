@@ -1,7 +1,7 @@
 //! The handlers' side of `serf run`: a run that has reached the head of its queue.
 //!
-//! The core has no handler queue. It tells the daemon with a `Note` when to queue, start or drop a
-//! run, and gets a `Request` back. `serf/run/mod.rs` in the core describes the other side.
+//! The core has no handler queue. It tells the daemon with an `Output::Run` when to queue, start or drop a
+//! run, and gets a `Report` back. `serf/run/mod.rs` in the core describes the other side.
 //!
 //! | The core says | The handlers | They answer |
 //! |---|---|---|
@@ -14,7 +14,8 @@
 use std::time::Duration;
 
 use villein_core::internal::limits::RUN_OUTPUT_BYTES_MAX;
-use villein_core::{Request, RunId, RunResult, RunStatus, Time};
+use villein_core::run::{RunId, RunResult, RunStatus};
+use villein_core::{Report, Time};
 
 use crate::handlers::pipes::Tail;
 use crate::handlers::process::Ended;
@@ -30,8 +31,8 @@ pub(super) struct ActiveRun {
 }
 
 /// Returns the request that declines a run.
-pub(crate) fn decline(id: RunId, status: RunStatus, reason: &str) -> Request {
-    Request::RunEnded(id, Box::new(RunResult::new(status, reason)))
+pub(crate) fn decline(id: RunId, status: RunStatus, reason: &str) -> Report {
+    Report::RunEnded(id, Box::new(RunResult::new(status, reason)))
 }
 
 impl ActiveRun {
@@ -98,8 +99,8 @@ impl ActiveRun {
     /// Returns the request that reports the result to the core. Also records it in `succession`,
     /// the state that is saved for the next agent process, in case this one stops before the result
     /// reaches the member that asked for the run.
-    pub(super) fn end(self, succession: &mut Succession) -> Request {
+    pub(super) fn end(self, succession: &mut Succession) -> Report {
         succession.on_run_end(self.id, &self.result);
-        Request::RunEnded(self.id, Box::new(self.result))
+        Report::RunEnded(self.id, Box::new(self.result))
     }
 }

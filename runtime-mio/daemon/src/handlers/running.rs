@@ -11,7 +11,8 @@ use mio::Registry;
 use villein::internal::log::Logger;
 use villein::internal::os::shortage::Shortage;
 use villein_core::internal::limits::RUN_OUTPUT_BYTES_MAX;
-use villein_core::{Name, RunStatus, Tags, Time};
+use villein_core::run::RunStatus;
+use villein_core::{Name, Tags, Time};
 
 use super::{Handlers, NextScript};
 use crate::deadline::earliest;

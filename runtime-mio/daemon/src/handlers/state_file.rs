@@ -15,7 +15,7 @@ use villein::internal::files::durable::PRIVATE;
 use villein::internal::log::Logger;
 use villein::internal::os::errors::os_error;
 use villein::internal::os::threads::{self, Watched};
-use villein_core::{InheritedRun, RunId};
+use villein_core::run::{InheritedRun, RunId};
 
 use crate::handlers::identity::ProcessId;
 use crate::limits::HANDLER_STATE_BYTES_MAX;

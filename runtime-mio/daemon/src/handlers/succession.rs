@@ -20,7 +20,8 @@ use villein::internal::log::Logger;
 use villein::internal::os::sys::time_with_sleep;
 use villein_core::internal::go::duration::GoDuration;
 use villein_core::internal::limits::HANDLER_KILL_DELAY;
-use villein_core::{InheritedHandlers, InheritedRun, Request, RunId, RunResult, RunStatus, Time};
+use villein_core::run::{InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
+use villein_core::{Report, Time};
 
 use crate::handlers::identity::boot_id;
 use crate::handlers::state_file::{Handler, Limit, State, StateFile};
@@ -44,7 +45,7 @@ pub(crate) struct Succession {
     first_poll: Option<Time>,
     last_poll: Time,
     /// Requests that tell the core about inherited runs.
-    requests: Vec<Request>,
+    requests: Vec<Report>,
 }
 
 struct Adopted {
@@ -75,8 +76,8 @@ fn is_awaiting(run: &InheritedRun, handler: &Handler) -> bool {
 }
 
 /// Returns the request that tells the core of an inherited run.
-fn inherited(run: &InheritedRun) -> Request {
-    Request::RunInherited(Box::new(run.clone()))
+fn inherited(run: &InheritedRun) -> Report {
+    Report::RunInherited(Box::new(run.clone()))
 }
 
 impl Succession {
@@ -220,7 +221,7 @@ impl Succession {
         self.is_dirty = true;
     }
 
-    pub(super) fn take_requests(&mut self) -> Vec<Request> {
+    pub(super) fn take_requests(&mut self) -> Vec<Report> {
         std::mem::take(&mut self.requests)
     }
 

@@ -327,7 +327,7 @@ fn a_missed_event_waits_for_the_answer_of_the_core() {
             handlers.next_script(&scripts, one, |_| true, &mut logger),
             None
         );
-        let [Request::EventReady(id)] = handlers.take_requests()[..] else {
+        let [Report::EventReady(id)] = handlers.take_requests()[..] else {
             panic!("the core is asked once");
         };
         // The core has decided, but its note has not arrived.

@@ -13,8 +13,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use mio::{Poll, Waker};
+use villein_core::error::JoinError;
 use villein_core::internal::limits::JOIN_TARGETS_MAX;
-use villein_core::{JoinError, Name, Time};
+use villein_core::{Name, Time};
 
 use super::candidates::Candidates;
 use super::links::Sockets;

@@ -7,10 +7,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
 use villein_core::internal::escape::Breaks;
-use villein_core::{JoinTarget, Level, Node, Reply, Request, Time};
+use villein_core::{Command, JoinTarget, Level, Node, Reply, Time};
 
 use crate::context::{Context, Ticket, join_failure};
 use crate::error::StartError;
@@ -59,8 +58,7 @@ impl Joiner {
                 .iter()
                 .map(|addr| JoinTarget::from(addr.to_string().as_str()))
                 .collect();
-            let asker = Asker::Part(Ticket::Discovery(hosts));
-            context.request(asker, Request::JoinDiscovered(targets));
+            context.command(Ticket::Discovery(hosts), Command::JoinDiscovered(targets));
         }
     }
 

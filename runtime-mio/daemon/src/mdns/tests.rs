@@ -3,7 +3,7 @@
 use std::assert_matches;
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use villein_core::JoinError;
+use villein_core::error::JoinError;
 
 use super::discovery::concerns;
 use super::*;
@@ -114,7 +114,7 @@ fn hosts_are_bounded() {
 
 #[test]
 fn an_error_is_that_of_its_host() {
-    let reason = villein_core::ExchangeError::TimedOut;
+    let reason = villein_core::error::ExchangeError::TimedOut;
     let contact = JoinError::Contact {
         host: "10.0.0.1".to_owned(),
         reason,

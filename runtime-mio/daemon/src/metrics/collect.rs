@@ -14,9 +14,10 @@ use villein::internal::gossip::Arrival;
 use villein::internal::log::Logger;
 use villein::internal::log::outlet::{Outlet, Sink};
 use villein::internal::os::clock::Clock;
+use villein_core::diagnosis::Measurement;
 use villein_core::{
-    Event, Measurement, MemberEventKind, MemberView, Node, Output, Persist, PersistId, Status,
-    StreamAction, StreamEvent, Time,
+    Event, Loss, MemberEventKind, MemberView, Output, Persist, PersistId, Status, StreamAction,
+    StreamEvent, Time,
 };
 
 use crate::config::CheckedSettings;
@@ -72,49 +73,44 @@ impl Metrics {
         self.telemetry.has_reload_failed = has_failed;
     }
 
-    /// Records what the core measured while it handled the last input.
-    pub(crate) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
+    /// Records what the core has measured in the input at `now`.
+    fn on_measurement(&mut self, measurement: Measurement, now: Time, clock: &Clock) {
         use Metric::{Counter, Sample};
 
         let bytes = |bytes: usize| to_float(bytes as u64);
-        for measurement in node.measurements() {
-            let metric = match *measurement {
-                Measurement::Alive => Counter("memberlist.msg.alive"),
-                Measurement::Suspect => Counter("memberlist.msg.suspect"),
-                Measurement::Dead => Counter("memberlist.msg.dead"),
-                Measurement::DegradedProbe => Counter("memberlist.degraded.probe"),
-                Measurement::DegradedTimeout => Counter("memberlist.degraded.timeout"),
-                Measurement::Member(MemberEventKind::Join) => Counter("serf.member.join"),
-                Measurement::Member(MemberEventKind::Leave) => Counter("serf.member.left"),
-                Measurement::Member(MemberEventKind::Failed) => Counter("serf.member.failed"),
-                Measurement::Member(MemberEventKind::Update) => Counter("serf.member.update"),
-                Measurement::Member(MemberEventKind::Reap) => continue,
-                Measurement::Flap => Counter("serf.member.flap"),
-                Measurement::CoordinateRejected => Counter("serf.coordinate.rejected"),
-                Measurement::QueryAck => Counter("serf.query_acks"),
-                Measurement::QueryAckAgain => Counter("serf.query_duplicate_acks"),
-                Measurement::QueryResponse => Counter("serf.query_responses"),
-                Measurement::QueryResponseAgain => Counter("serf.query_duplicate_responses"),
-                Measurement::Probe(took) => Sample("memberlist.probeNode", millis(took)),
-                Measurement::PushPull(took) => Sample("memberlist.pushPullNode", millis(took)),
-                Measurement::GossipRound => {
-                    Sample("memberlist.gossip", millis(clock.now().since(now)))
-                }
-                Measurement::CoordinateMoved(by) => {
-                    Sample("serf.coordinate.adjustment-ms", millis(by))
-                }
-                Measurement::SerfReceived(len) => Sample("serf.msgs.received", bytes(len)),
-                Measurement::SerfSent(len) => Sample("serf.msgs.sent", bytes(len)),
-            };
-            match metric {
-                Sample(name, value) => self.telemetry.sample(now, name, value),
-                Counter(name) => self.count(now, name, 1),
-            }
+        let metric = match measurement {
+            Measurement::Alive => Counter("memberlist.msg.alive"),
+            Measurement::Suspect => Counter("memberlist.msg.suspect"),
+            Measurement::Dead => Counter("memberlist.msg.dead"),
+            Measurement::DegradedProbe => Counter("memberlist.degraded.probe"),
+            Measurement::DegradedTimeout => Counter("memberlist.degraded.timeout"),
+            Measurement::Member(MemberEventKind::Join) => Counter("serf.member.join"),
+            Measurement::Member(MemberEventKind::Leave) => Counter("serf.member.left"),
+            Measurement::Member(MemberEventKind::Failed) => Counter("serf.member.failed"),
+            Measurement::Member(MemberEventKind::Update) => Counter("serf.member.update"),
+            Measurement::Member(MemberEventKind::Reap) => return,
+            Measurement::Repair => Counter("memberlist.repairs"),
+            Measurement::Flap => Counter("serf.member.flap"),
+            Measurement::CoordinateRejected => Counter("serf.coordinate.rejected"),
+            Measurement::QueryAck => Counter("serf.query_acks"),
+            Measurement::QueryAckAgain => Counter("serf.query_duplicate_acks"),
+            Measurement::QueryResponse => Counter("serf.query_responses"),
+            Measurement::QueryResponseAgain => Counter("serf.query_duplicate_responses"),
+            Measurement::Probe(took) => Sample("memberlist.probeNode", millis(took)),
+            Measurement::PushPull(took) => Sample("memberlist.pushPullNode", millis(took)),
+            Measurement::GossipRound => Sample("memberlist.gossip", millis(clock.now().since(now))),
+            Measurement::CoordinateMoved(by) => Sample("serf.coordinate.adjustment-ms", millis(by)),
+            Measurement::SerfReceived(len) => Sample("serf.msgs.received", bytes(len)),
+            Measurement::SerfSent(len) => Sample("serf.msgs.sent", bytes(len)),
+        };
+        match metric {
+            Sample(name, value) => self.telemetry.sample(now, name, value),
+            Counter(name) => self.count(now, name, 1),
         }
     }
 
     /// Counts an output of the core. Remembers when a record of the snapshot goes to the disk.
-    pub(crate) fn on_output(&mut self, output: &Output, now: Time) {
+    pub(crate) fn on_output(&mut self, output: &Output, now: Time, clock: &Clock) {
         match output {
             Output::Datagram { bytes, .. } => self.telemetry.udp_sent(now, bytes.len()),
             Output::Stream { action, .. } => match action {
@@ -138,7 +134,14 @@ impl Metrics {
                     });
                 }
             }
-            Output::Resolve { .. } | Output::Event(_) | Output::Reply { .. } | Output::Log(_) => {}
+            Output::Measurement(measurement) => self.on_measurement(*measurement, now, clock),
+            Output::Resolve { .. }
+            | Output::Event(_)
+            | Output::Reply { .. }
+            | Output::Log(_)
+            | Output::Run { .. }
+            | Output::Attempt { .. }
+            | Output::DatagramFromNewPort { .. } => {}
         }
     }
 
@@ -158,8 +161,15 @@ impl Metrics {
         match event {
             Event::User(event) => self.count_named("serf.events", &event.name, now),
             Event::Query(query) => self.count_named("serf.queries", &query.name, now),
-            // Counted by `on_core`.
-            Event::Members { .. } | Event::Shutdown(_) => {}
+            // A slow client is no fault of this agent, and must not raise an alert.
+            Event::Missed(missed) if missed.loss == Loss::RpcStream => {}
+            Event::Missed(missed) => self.count(now, "serf.missed_events", missed.count),
+            // These are counted as measurements.
+            Event::Members { .. } => {}
+            Event::Shutdown(_)
+            | Event::Contact(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => {}
         }
     }
 

@@ -35,9 +35,10 @@ use std::mem;
 use std::time::Duration;
 
 use villein::internal::os::clock::Clock;
+use villein_core::diagnosis::Stats;
 use villein_core::internal::keyring::SEALED_MAX;
 use villein_core::internal::text::prefix;
-use villein_core::{Contact, Node, Stats, Time};
+use villein_core::{Contact, Node, Time};
 
 use self::exposition::{Exposition, Value};
 use self::interval::{Direction, Interval, add};

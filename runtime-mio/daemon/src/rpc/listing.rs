@@ -8,11 +8,12 @@ use std::time::Duration;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
 use villein::internal::os::clock::Clock;
+use villein_core::diagnosis::{Encoding, SwimState};
 use villein_core::internal::msgpack::{Encode, Writer};
 use villein_core::internal::node::SharedMember;
 use villein_core::internal::time::nanos;
 use villein_core::internal::wire::tags;
-use villein_core::{Encoding, Node, Status, SwimState};
+use villein_core::{Node, Status};
 
 use crate::rpc::views::fill_member;
 use crate::rpc_protocol as rpc;

@@ -88,8 +88,9 @@ impl Search {
 pub(crate) mod tests {
     use std::cell::Cell;
 
+    use villein_core::config::Versions;
     use villein_core::{
-        Config, Incarnation, LamportTime, MemberInfo, MemberView, Meta, Profile, Status, Versions,
+        Config, Incarnation, LamportTime, MemberInfo, MemberView, Meta, Profile, Status,
     };
 
     use super::*;

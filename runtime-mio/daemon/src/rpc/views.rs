@@ -3,13 +3,12 @@
 
 use villein::internal::os::clock::Clock;
 use villein::internal::os::local_time::rfc3339;
+use villein_core::config::Versions;
+use villein_core::diagnosis::{Coordinate, Diagnosis, Finding};
 use villein_core::internal::node::Absentees;
 use villein_core::internal::time::nanos;
 use villein_core::internal::wire::tags;
-use villein_core::{
-    Coordinate, Diagnosis, Event, Finding, GossipAddr, KeyOutcome, MemberInfo, Name, Node, Status,
-    Versions,
-};
+use villein_core::{Event, GossipAddr, KeyOutcome, MemberInfo, Name, Node, Status};
 
 use crate::rpc_protocol::{self as rpc, KeyOperation, StreamEvent};
 
@@ -164,7 +163,11 @@ pub(crate) fn stream_event(event: &Event) -> Option<StreamEvent> {
             name: query.name.to_vec(),
             payload: payload(&query.payload),
         },
-        Event::Shutdown(_) => return None,
+        Event::Shutdown(_)
+        | Event::Missed(_)
+        | Event::Contact(_)
+        | Event::DeclaredFailed
+        | Event::InheritedReaped(_) => return None,
     })
 }
 

@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
+use villein_core::Name;
 use villein_core::internal::msgpack::{Value, WrittenBy};
 use villein_core::internal::time::nanos;
-use villein_core::{Amount, InheritedHandlers, InheritedRun, Name, RunId, RunResult, RunStatus};
+use villein_core::run::{Amount, InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
 
 use super::codec::{blob, header};
 use super::{Inherited, RunRequest};
 
-impl From<&villein_core::Run> for RunRequest {
-    fn from(run: &villein_core::Run) -> Self {
+impl From<&villein_core::run::Run> for RunRequest {
+    fn from(run: &villein_core::run::Run) -> Self {
         let names = |names: &Vec<Name>| names.iter().map(|it| it.as_bytes().to_vec()).collect();
         Self {
             name: run.name.to_vec(),
@@ -37,7 +38,7 @@ impl From<&villein_core::Run> for RunRequest {
     }
 }
 
-impl TryFrom<RunRequest> for villein_core::Run {
+impl TryFrom<RunRequest> for villein_core::run::Run {
     type Error = String;
 
     fn try_from(request: RunRequest) -> Result<Self, String> {

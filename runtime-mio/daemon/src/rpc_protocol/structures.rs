@@ -50,7 +50,7 @@ structures! {
         4 b"Timeout" timeout: i64 = Reader::int,
     }
 
-    /// The parameters of a run. They are those of [`villein_core::Run`].
+    /// The parameters of a run. They are those of [`villein_core::run::Run`].
     #[derive(Eq)]
     RunRequest {
         /// The size of a batch, such as `5` or `10%`; empty for all.
@@ -95,7 +95,7 @@ structures! {
         3 b"Process" process: Vec<u8> = text,
     }
 
-    /// An [`InheritedRun`](villein_core::InheritedRun) in a [`RunSelection`].
+    /// An [`InheritedRun`](villein_core::run::InheritedRun) in a [`RunSelection`].
     #[derive(Eq)]
     Inherited {
         /// The id of the run.
@@ -166,7 +166,7 @@ structures! {
         3 b"Vec" vec: Vec<f64> = Reader::list(Reader::float) => nil_if_empty,
     }
 
-    /// The reply to [`Request::Why`](super::Request::Why). It has the fields of [`Diagnosis`](villein_core::Diagnosis).
+    /// The reply to [`Request::Why`](super::Request::Why). It has the fields of [`Diagnosis`](villein_core::diagnosis::Diagnosis).
     #[derive(Eq)]
     WhyReport {
         /// Number of members that sent their own results.

@@ -5,7 +5,9 @@
 //! writes these constants, and clients read them through [`KnownError`]. Either side may be
 //! HashiCorp's or the previous release, so the words must not change.
 
-use villein_core::{CommandError, RunError, Status};
+use villein_core::Status;
+use villein_core::error::CommandError;
+use villein_core::run::RunError;
 
 use super::Member;
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use villein::internal::driver::options::Exit;
-use villein_core::{JoinTarget, Level, RetryJoin};
+use villein_core::config::RetryJoin;
+use villein_core::{JoinTarget, Level};
 use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{CheckedSettings, Daemon, Reload};

@@ -4,7 +4,8 @@
 use std::path::Path;
 
 use villein::internal::files::KeptFile;
-use villein_core::{Key, Level, SnapshotConfig, Tags};
+use villein_core::config::SnapshotConfig;
+use villein_core::{Key, Level, Tags};
 use villein_daemon::Options;
 use villein_testing::{Folder, KEY, OTHER_KEY, map, text};
 

@@ -18,7 +18,7 @@ use villein_testing::{Client, Output, poll};
 pub(crate) fn options(name: &str, output: &Output) -> Options {
     let bind: SocketAddr = "127.0.0.1:0".parse().expect("an address");
     let mut config = Config::new(name.into(), bind.into(), Profile::Local);
-    config.serf.coalesce = Some(villein_core::Coalesce::AGENT);
+    config.serf.coalesce = Some(villein_core::config::Coalesce::AGENT);
     let settings = CheckedSettings {
         rpc_addr: "127.0.0.1:0".to_owned(),
         ..CheckedSettings::default()

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use villein_core::internal::record::{self, Head, build};
-use villein_core::{Input, Node, Output, Request, RequestId, Time};
+use villein_core::{Input, Node, Output, Time};
 
 use self::segments::{Job, Segments, segments};
 use self::writer::Writer;
@@ -155,30 +155,10 @@ impl Recorder {
         })
     }
 
-    /// Records the input that the node is about to handle. Returns a notice for the log, if there
-    /// is one.
+    /// Records the input that the node is about to handle, in a new segment if one is due. Returns a
+    /// notice for the log, if there is one.
     pub(crate) fn input(&mut self, node: &Node, input: &Input<'_>) -> Option<Notice> {
-        self.record(node, input.at, |writer, out| writer.input(input, out))
-    }
-
-    /// Same as [`Self::input`], for a request.
-    pub(crate) fn request(
-        &mut self,
-        node: &Node,
-        at: Time,
-        id: RequestId,
-        request: &Request,
-    ) -> Option<Notice> {
-        self.record(node, at, |writer, out| writer.request(at, id, request, out))
-    }
-
-    /// Records an input with `write`, in a new segment if one is due.
-    fn record(
-        &mut self,
-        node: &Node,
-        at: Time,
-        write: impl FnOnce(&record::Writer, &mut Vec<u8>),
-    ) -> Option<Notice> {
+        let at = input.at;
         let notice = self.check_writer(at);
         if self.paused_until.is_some_and(|until| at < until) {
             return notice;
@@ -192,7 +172,7 @@ impl Recorder {
         }
         if let Some(segment) = &mut self.segment {
             let mut record = Vec::new();
-            write(&segment.record, &mut record);
+            segment.record.input(input, &mut record);
             segment.handling = Some(at);
             self.writer.hold(record);
         }
@@ -215,7 +195,7 @@ impl Recorder {
             bytes
         });
         segment.bytes += self.writer.settle(shorter) as u64;
-        segment.record.outputs(outputs, node.notes());
+        segment.record.outputs(outputs);
     }
 
     /// Checks what the writing thread has reported since the last input.

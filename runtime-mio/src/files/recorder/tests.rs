@@ -95,7 +95,6 @@ fn replay(bytes: &[u8]) -> (Head, Node, Entry<'static>, usize) {
                 return (head, node, Entry::End { hash }, inputs);
             }
             Entry::Cut => return (head, node, Entry::Cut, inputs),
-            Entry::Request { .. } => panic!("these tests record no requests"),
         }
     }
 }

@@ -12,13 +12,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::io::Errno;
+use villein_core::config::{SnapshotConfig, Wire};
+use villein_core::error::CommandError;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::snapshot::parse;
 use villein_core::internal::wire::{Alive, Envelope, Message, native};
 use villein_core::{
-    Command, CommandError, Config, Event, GossipAddr, Incarnation, Input, Key, KeyRequest, Log,
-    Name, Node, Output, PersistId, Profile, Reply, RequestId, Saved, Seed, SnapshotConfig, Status,
-    Stimulus, Tags, Time, Wire,
+    Command, Config, Event, GossipAddr, Incarnation, Input, Key, KeyRequest, Log, Name, Node,
+    Output, PersistId, Profile, Reply, RequestId, Saved, Seed, Status, Stimulus, Tags, Time,
 };
 use villein_testing::{is_thorough, repetitions};
 
@@ -160,7 +161,7 @@ impl Agent {
                     !matches!(*event, Event::Shutdown(_)),
                     "it gives up: {event:?}"
                 ),
-                Output::Datagram { .. } | Output::Stream { .. } | Output::Resolve { .. } => {}
+                _ => {}
             }
         }
         if self.waiting.len() > self.slowness {
@@ -185,7 +186,7 @@ impl Agent {
             let next = self
                 .node
                 .next_deadline()
-                .map(|deadline| deadline.at)
+                .map(|deadline| deadline)
                 .filter(|at| *at <= end);
             self.now = next.unwrap_or(end);
             self.give(Stimulus::Tick);

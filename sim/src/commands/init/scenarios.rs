@@ -342,7 +342,7 @@ fn messages(cluster: &Cluster, time: &Deadlines) -> String {
             format!("at = \"n1\"\nanswers = {{ name = \"status\", count = {count} }}"),
         ),
     ];
-    if node.options.accept_runs {
+    if node.delivery.accept_runs {
         parts.push((
             "So does `serf run`.",
             r#"run = { nodes = "n1", name = "status" }"#.to_owned(),
@@ -431,7 +431,7 @@ fn rollout(cluster: &Cluster, time: &Deadlines) -> String {
     let start = time.spread;
     let joined = start + time.merge;
     let end = joined + time.spread;
-    let no_replay = if cluster.node.options.replay {
+    let no_replay = if cluster.node.delivery.replay {
         String::new()
     } else {
         format!(

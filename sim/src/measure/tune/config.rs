@@ -1,8 +1,9 @@
 //! Reads the settings of an agent's configuration file that affect a cluster's behaviour (cli.md
 //! 3), with the agent's own reader.
 
+use villein_core::config::Wire;
 use villein_core::internal::settings::{self, Tunable};
-use villein_core::{Config, Name, Profile, Wire};
+use villein_core::{Config, Name, Profile};
 use villein_daemon::config::json_file::JsonFile;
 use villein_daemon::config::{KeyMask, Settings, config_file};
 

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use villein_core::Time;
+use villein_core::diagnosis::Cause;
 use villein_core::internal::faults::rounded;
 use villein_core::internal::time::About;
-use villein_core::{Cause, Time};
 
 use super::merge::Merged;
 use crate::report::html::Lane;

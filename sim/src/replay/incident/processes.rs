@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::{Command, MemberEventKind, Reason, Time};
+use villein_core::diagnosis::Reason;
+use villein_core::{Command, MemberEventKind, Time};
 use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};

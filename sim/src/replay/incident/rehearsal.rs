@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use villein_core::config::Wire;
 use villein_core::internal::faults::rounded;
 use villein_core::internal::settings::{Tunable, Value};
-use villein_core::{Command, Config, Profile, Time, Wire};
+use villein_core::{Command, Config, Profile, Time};
 
 use super::fault::{Fault, FaultKind};
 use super::merge::{median, within};

@@ -19,8 +19,9 @@ pub(super) mod warnings;
 
 use std::time::Duration;
 
+use villein_core::config::DeliveryConfig;
 use villein_core::internal::settings::Tunable;
-use villein_core::{Config, Options, Profile};
+use villein_core::{Config, Profile};
 
 use self::conflicts::Identity;
 use super::{Concurrency, NodeSpec};
@@ -32,7 +33,7 @@ pub(crate) struct AgentConfig {
     pub(super) profile: Option<Profile>,
     /// Its name, address, keys and join targets are unused.
     pub(super) config: Config,
-    options: Options,
+    delivery: DeliveryConfig,
     concurrency: Concurrency,
     pub(super) is_encrypted: bool,
     /// A hash of `encrypt_key`, which tells different keys apart.
@@ -110,7 +111,7 @@ impl AgentConfig {
         (node.swim, node.serf, node.tags) = (config.swim, config.serf, config.tags);
         (node.wire, node.compress) = (config.wire, config.compress);
         node.label = String::from_utf8_lossy(&config.label).into_owned();
-        node.options = self.options.clone();
+        node.delivery = self.delivery;
         node.concurrency = self.concurrency;
         node.versions = config.versions;
         node.any_address = self.identity.chooses_address;

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use serde_json::Value;
-use villein_core::{Coalesce, Config, JoinTarget, Profile, SnapshotConfig};
+use villein_core::config::{Coalesce, SnapshotConfig};
+use villein_core::{Config, JoinTarget, Profile};
 use villein_daemon::config::{
     AgentConfig as Loaded, Refusal, Setting, Settings, split_gossip_address, target_problem,
 };
@@ -85,7 +86,7 @@ impl AgentConfig {
         let files = join(paths.iter().map(|path| path.display()), " + ");
         Ok(Self {
             profile: agent.origins.contains_key("profile").then_some(set.profile),
-            options: set.node_options(),
+            delivery: set.delivery(),
             concurrency: Concurrency {
                 events: set.event_handler_concurrency,
                 runs: set.run_concurrency,

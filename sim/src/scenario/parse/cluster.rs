@@ -7,10 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::de::DeTable;
+use villein_core::config::{Coalesce, SerfConfig, SnapshotConfig, SwimConfig, Versions, Wire};
 use villein_core::internal::shell;
-use villein_core::{
-    Coalesce, Level, Profile, SerfConfig, SnapshotConfig, SwimConfig, Tags, Time, Versions, Wire,
-};
+use villein_core::{Level, Profile, Tags, Time};
 
 use super::agent_config::{FIRST_KEY, NodeConfig};
 use super::commands::payload;
@@ -22,7 +21,6 @@ use super::{
     Names, ROOT, agent_config, brackets, expand, expects, misplaced, moves, pasted, retired, steps,
     tunables,
 };
-use crate::scenario::addresses::PORT;
 use crate::scenario::agent_config::conflicts;
 use crate::scenario::link::links;
 use crate::scenario::uplink;
@@ -137,7 +135,7 @@ fn with_settings(source: &Source<'_>, set: &Table<'_>) -> Parsed<Scenario> {
         tunables::apply_agent_keys(set, node)?;
         if let Some(retry_join) = &mut node.serf.retry_join {
             retry_join.interval = node.retry_interval.unwrap_or(retry_join.interval);
-            retry_join.replay |= node.options.replay;
+            retry_join.replay |= node.delivery.replay;
             retry_join.max = node.retry_max.unwrap_or(retry_join.max);
         }
         if let Some(snapshot) = &mut node.serf.snapshot {
@@ -283,7 +281,7 @@ fn default_node(profile: Profile) -> NodeSpec {
             coalesce: Some(Coalesce::AGENT),
             ..SerfConfig::new(profile)
         },
-        options: villein_core::Options::default(),
+        delivery: villein_core::config::DeliveryConfig::default(),
         retry_interval: None,
         retry_max: None,
         rejoin_after_leave: None,
@@ -389,13 +387,11 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.wire = table.word("wire", &WIRES)?.unwrap_or(node.wire);
     node.any_address = table.flag("any_address", node.any_address)?;
     node.persist = table.flag("persist", node.persist)?;
-    node.options.replay = table.flag("replay", node.options.replay)?;
-    node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
+    node.delivery.replay = table.flag("replay", node.delivery.replay)?;
+    node.delivery.direct_send = table.flag("direct_send", node.delivery.direct_send)?;
     retired::events_await_join(table)?;
-    node.options.run_handlers = true;
-    node.options.is_embedded = false;
-    node.options.reports_handled = true;
-    node.options.bind_port = Some(PORT);
+    node.delivery.run_handlers = true;
+    node.delivery.reports_handled = true;
     if let Some(label) = table.text("label")? {
         node.label = label;
     }

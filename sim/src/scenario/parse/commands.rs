@@ -2,7 +2,8 @@
 //! force-leave.
 
 use villein_core::internal::rotation::Timing;
-use villein_core::{Amount, Command, Filter, Name, Question, Run};
+use villein_core::run::{Amount, Run};
+use villein_core::{Command, Filter, Name, Question};
 
 use super::Names;
 use super::cluster::tags;

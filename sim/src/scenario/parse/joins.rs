@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::{JoinTarget, RetryJoin};
+use villein_core::JoinTarget;
+use villein_core::config::RetryJoin;
 
 use super::read::{Parsed, Table, Value};
 use super::{Names, budget};
@@ -29,7 +30,7 @@ pub(super) fn retry_join(
         let replay = table.read("replay", |value| value.flag())?;
         Ok(move |node: &mut NodeSpec| {
             let config = node.agent_config.as_deref();
-            node.options.replay &= replay != Some(false);
+            node.delivery.replay &= replay != Some(false);
             node.has_own_retry_join = true;
             node.serf.retry_join = Some(RetryJoin {
                 targets: targets.clone(),

@@ -2,7 +2,7 @@
 //! those of the scenario file.
 
 use toml::de::DeTable;
-use villein_core::{SerfConfig, SwimConfig};
+use villein_core::config::{SerfConfig, SwimConfig};
 
 use super::read::{Parsed, Problem, ScenarioError, Source, Table};
 use super::tunables;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
 use villein_core::internal::settings::agent_keys::agent_key;
 use villein_core::internal::settings::{self, Range, Tunable};
 use villein_core::internal::time::nanos;
-use villein_core::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
 
 use super::read::{ScenarioError, Table, Value};
 use crate::scenario::NodeSpec;
@@ -117,10 +117,10 @@ pub(super) fn apply_agent_keys(
     table: &Table<'_>,
     node: &mut NodeSpec,
 ) -> Result<(), ScenarioError> {
-    let options = &mut node.options;
-    options.direct_send = !table.flag("disable_direct_send", !options.direct_send)?;
-    options.accept_runs = !table.flag("disable_runs", !options.accept_runs)?;
-    options.replay = table.flag("replay_on_join", options.replay)?;
+    let delivery = &mut node.delivery;
+    delivery.direct_send = !table.flag("disable_direct_send", !delivery.direct_send)?;
+    delivery.accept_runs = !table.flag("disable_runs", !delivery.accept_runs)?;
+    delivery.replay = table.flag("replay_on_join", delivery.replay)?;
     node.compress = table.flag("enable_compression", node.compress)?;
     node.retry_interval = table.duration("retry_interval")?.or(node.retry_interval);
     node.retry_max = table

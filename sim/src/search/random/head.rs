@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use villein_core::Wire;
+use villein_core::config::Wire;
 
 use super::traffic::BALANCER;
 use super::{BEGIN, PROFILES, Profile, RandomScenario, SEEDS, SPARE, Start};

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wire};
+use villein_core::config::Wire;
+use villein_core::error::CommandError;
+use villein_core::{Command, Name, Node, Reply, RequestId, Time};
 
 use crate::check::Mismatch;
 use crate::scenario::HostId;

@@ -31,10 +31,7 @@ impl Agent {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
-        match self {
-            Self::Villein(node) => node.next_deadline().map(|deadline| deadline.at),
-            Self::Serf(model) => model.next_deadline(),
-        }
+        either!(self, agent => agent.next_deadline())
     }
 
     pub(crate) fn members(&self) -> Vec<MemberView> {

@@ -11,12 +11,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::{
-    Activity, Backlog, Node, Output, Postponed, Request, RequestId, Stimulus, StreamEvent,
-    StreamId, Time,
+    Activity, Backlog, Node, Output, Report, Stimulus, StreamEvent, StreamId, Time,
 };
 
 use super::{Host, Hosts};
-use crate::results::recordings::Given;
 use crate::scenario::HostId;
 use crate::world::schedule::{ProcessEvent, Schedule};
 
@@ -24,16 +22,12 @@ use crate::world::schedule::{ProcessEvent, Schedule};
 const BUFFER_BYTES: usize = 2 << 20;
 const BUFFER_OVERHEAD: usize = 256;
 
-/// The id of the requests that have no reply.
-const DRIVER: RequestId = RequestId(0);
-
 /// An input that travels to a process. It owns its bytes.
 pub(crate) enum Inbound {
     Datagram(SocketAddr, Box<[u8]>),
     Bytes(StreamId, Box<[u8]>),
     /// In a box, because most inputs are datagrams and are moved several times.
     Other(Box<Stimulus<'static>>),
-    Request(RequestId, Box<Request>),
 }
 
 impl Inbound {
@@ -47,21 +41,20 @@ impl Inbound {
         Self::other(Stimulus::Stream { id, event })
     }
 
-    /// Returns a request of the driver, which has no reply and so needs no id.
-    pub(crate) fn from_driver(request: Request) -> Self {
-        Self::Request(DRIVER, Box::new(request))
+    /// Returns a report of the driver.
+    pub(crate) fn from_driver(report: Report) -> Self {
+        Self::other(Stimulus::Report(report))
     }
 
     /// Passes the input to `handle` in the form that a node takes, which borrows its bytes.
-    pub(crate) fn with(self, handle: impl FnOnce(Given<'_>)) {
+    pub(crate) fn with(self, handle: impl FnOnce(Stimulus<'_>)) {
         match self {
-            Self::Datagram(from, ref bytes) => handle(Stimulus::Datagram { from, bytes }.into()),
+            Self::Datagram(from, ref bytes) => handle(Stimulus::Datagram { from, bytes }),
             Self::Bytes(id, ref bytes) => {
                 let event = StreamEvent::Bytes(bytes);
-                handle(Stimulus::Stream { id, event }.into());
+                handle(Stimulus::Stream { id, event });
             }
-            Self::Other(stimulus) => handle((*stimulus).into()),
-            Self::Request(id, request) => handle(Given::Request(id, *request)),
+            Self::Other(stimulus) => handle(*stimulus),
         }
     }
 
@@ -70,8 +63,9 @@ impl Inbound {
         match self {
             Self::Datagram(..) => true,
             Self::Bytes(..) => false,
-            Self::Other(stimulus) => matches!(**stimulus, Stimulus::Persisted { .. }),
-            Self::Request(id, _) => *id == DRIVER,
+            Self::Other(stimulus) => {
+                matches!(**stimulus, Stimulus::Persisted { .. } | Stimulus::Report(_))
+            }
         }
     }
 
@@ -79,7 +73,7 @@ impl Inbound {
     fn cost(&self) -> usize {
         match self {
             Self::Datagram(_, bytes) => bytes.len() + BUFFER_OVERHEAD,
-            Self::Bytes(..) | Self::Other(_) | Self::Request(..) => 0,
+            Self::Bytes(..) | Self::Other(_) => 0,
         }
     }
 }
@@ -104,7 +98,6 @@ impl LaterInputs {
                 self.backlog.postpone(node, &Stimulus::Stream { id, event })
             }
             Inbound::Other(ref stimulus) => self.backlog.postpone(node, stimulus),
-            Inbound::Request(..) => Some(Postponed::default()),
         };
         let Some(postponed) = postponed else {
             return Some(input);
@@ -158,7 +151,7 @@ impl Buffers {
             Inbound::Datagram(..) => Activity::Receiver,
             Inbound::Bytes(..) => Activity::Stream,
             Inbound::Other(other) if matches!(**other, Stimulus::Stream { .. }) => Activity::Stream,
-            Inbound::Other(_) | Inbound::Request(..) => return false,
+            Inbound::Other(_) => return false,
         };
         self.is_closed(activity)
     }

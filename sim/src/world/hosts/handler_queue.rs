@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use villein_core::{Event, EventId, RunId, Time, UserEvent};
+use villein_core::run::RunId;
+use villein_core::{Event, EventId, Time, UserEvent};
 
 use crate::scenario::Concurrency;
 

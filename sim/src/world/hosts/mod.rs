@@ -28,8 +28,9 @@ use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
+use villein_core::config::Wire;
 use villein_core::internal::identity::Interner;
-use villein_core::{Key, Name, Node, Note, Time, Wire};
+use villein_core::{Key, Name, Node, Time};
 
 use self::clock::Clock;
 use self::cpu::SlowCpu;
@@ -197,11 +198,6 @@ impl Host {
 
     pub(crate) fn handlers_mut(&mut self) -> Option<&mut HandlerQueue> {
         Some(&mut self.process_mut()?.handlers)
-    }
-
-    /// Returns the notes about the last input. Only Villein's core has any.
-    pub(crate) fn notes(&self) -> &[Note] {
-        self.core().map_or(&[], Node::notes)
     }
 
     /// Returns `true` if the host has no power, so that nothing answers there.

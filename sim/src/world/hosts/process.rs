@@ -6,12 +6,11 @@
 
 use std::mem;
 
-use villein_core::{Input, Node, Output, Time};
+use villein_core::{Input, Node, Output, Stimulus, Time};
 
 use super::backlog::Buffers;
 use super::{AddressWatch, Agent, Down, HandlerQueue, Host, Hosts, Life};
 use crate::hashicorp::Model;
-use crate::results::recordings::Given;
 use crate::scenario::{Concurrency, HostId, Like, Start, config, gossip_addr, model_draw, seed};
 use crate::world::schedule::{Schedule, WorldEvent};
 
@@ -69,18 +68,11 @@ impl Host {
     pub(crate) fn handle(
         &mut self,
         at: Time,
-        given: Given<'_>,
+        stimulus: Stimulus<'_>,
         outputs: &mut Vec<Output>,
     ) -> Option<Time> {
         let node = &mut self.process_mut()?.node;
-        match (given, &mut *node) {
-            (Given::Stimulus(stimulus), node) => node.handle_into(Input { at, stimulus }, outputs),
-            (Given::Request(id, request), Agent::Villein(node)) => {
-                outputs.extend(node.request(at, id, request))
-            }
-            // The model of HashiCorp's agent has no requests.
-            (Given::Request(..), Agent::Serf(_)) => {}
-        }
+        node.handle_into(Input { at, stimulus }, outputs);
         let deadline = node.next_deadline();
         self.last_at = at;
         self.inputs += 1;
@@ -124,8 +116,7 @@ impl Hosts<'_> {
             Like::Villein => {
                 let seed = seed(self.seed, host, life);
                 let interner = self.interner.clone();
-                let options = &self.scenario.nodes[host.index()].options;
-                let node = Node::new_in(config, options, seed, at, saved, interner);
+                let node = Node::new_in(config, seed, at, saved, interner);
                 Agent::Villein(
                     node.expect("the scenario's configurations are checked when it is read"),
                 )

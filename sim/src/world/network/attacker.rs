@@ -7,6 +7,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::config::Wire;
+use villein_core::diagnosis::Encoding;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::msgpack::{Dialect, Writer};
 use villein_core::internal::types::SeqNo;
@@ -16,7 +18,7 @@ use villein_core::internal::wire::message::{
 };
 use villein_core::internal::wire::{Budget, Envelope, Incoming};
 use villein_core::{
-    Encoding, GossipAddr, Incarnation, Key, LamportTime, Meta, Name, QueryId, Time, UserEvent, Wire,
+    GossipAddr, Incarnation, Key, LamportTime, Meta, Name, QueryId, Time, UserEvent,
 };
 
 use super::Network;

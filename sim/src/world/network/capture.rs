@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::diagnosis::Encoding;
+use villein_core::error::WireError;
 use villein_core::internal::keyring::Keyring;
 use villein_core::internal::wire::{
     Budget, Envelope, Incoming, Pieces, open_stream, stream_encoding,
 };
-use villein_core::{Activity, Encoding, Time, WireError};
+use villein_core::{Activity, Time};
 
 use super::links::{Fate, Links};
 use super::streams::Endpoint;

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::{Request, StreamAction, StreamError, StreamEvent, StreamId, Time};
+use villein_core::{StreamAction, StreamError, StreamEvent, StreamId, Time};
 
 use super::capture::Refusal;
 use super::handshakes::Handshakes;
@@ -474,7 +474,7 @@ impl Network<'_> {
             && end.state == State::Open
             && bytes > 0
         {
-            let progress = Inbound::from_driver(Request::StreamSent(end.id, bytes));
+            let progress = Inbound::stream(end.id, StreamEvent::Sent(bytes));
             schedule.arrive(end.host, Duration::ZERO, progress);
         }
     }

@@ -96,6 +96,10 @@ impl Observer<'_> {
                 self.check(world.schedule, host, checked);
             }
             Event::Shutdown(reason) => self.on_shutdown(world, host, (*reason).into()),
+            Event::Missed(_)
+            | Event::Contact(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => {}
         }
     }
 
@@ -146,7 +150,8 @@ impl Observer<'_> {
                 let id = SpreadId::Query(query.key.ltime, query.key.id);
                 self.record_received(schedule, host, id, text);
             }
-            Event::Shutdown(_) => {}
+            // These have no handlers.
+            _ => {}
         }
     }
 

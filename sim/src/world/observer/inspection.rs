@@ -7,7 +7,8 @@
 
 use std::borrow::Cow;
 
-use villein_core::{Log, Node, Stats};
+use villein_core::diagnosis::Stats;
+use villein_core::{Log, Node};
 use villein_page::Process;
 
 use super::Observer;

@@ -36,7 +36,7 @@ use crate::check::{Broken, Checkers, Revision, Violation};
 use crate::draw::{Draw, Purpose};
 use crate::results::digest::RunHasher;
 use crate::results::history::History;
-use crate::results::recordings::{Given, Recordings};
+use crate::results::recordings::Recordings;
 use crate::results::timeline::{EntrySink, Timeline};
 use crate::scenario::{Expect, Expectation, HostId, Scenario, TrafficUnit, Vacuity, Warning};
 use crate::world::convergence::Agreement;
@@ -283,11 +283,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Records an input before a node handles it.
-    pub(crate) fn on_input(&mut self, host: HostId, now: Time, at: Time, given: &Given<'_>) {
-        let stimulus = match given {
-            Given::Stimulus(stimulus) => stimulus,
-            Given::Request(..) => &Stimulus::Tick,
-        };
+    pub(crate) fn on_input(&mut self, host: HostId, now: Time, at: Time, stimulus: &Stimulus<'_>) {
         if let Stimulus::Command { id, command } = stimulus {
             let is_query = matches!(command, Command::Query(_));
             self.checkers.command(host, *id, is_query);
@@ -298,7 +294,7 @@ impl<'a> Observer<'a> {
         }
         self.deliveries.on_input(host, now, at, stimulus);
         if let Some(recordings) = &mut self.recordings {
-            recordings.input(host, at, given);
+            recordings.input(host, at, stimulus);
         }
     }
 
@@ -314,20 +310,14 @@ impl<'a> Observer<'a> {
         if self.measures() {
             return;
         }
-        let notes = world.hosts[host].notes();
         let checked = self.checkers.deadline(at, deadline);
         self.check(world.schedule, host, checked);
         self.hasher.add(world.schedule.now(), host, outputs);
         self.note_outputs(outputs);
         if let Some(recordings) = &mut self.recordings {
-            recordings.outputs(host, outputs, notes);
+            recordings.outputs(host, outputs);
         }
         self.deliveries.on_outputs(world, host, outputs);
-        for note in notes {
-            self.hasher.note(note);
-            self.keep_warning(world.schedule, host, note.level(), note);
-            self.on_log_line(world, host, note.level(), note);
-        }
     }
 
     /// Records a datagram that a node sends.

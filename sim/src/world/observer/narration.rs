@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use villein_core::error::JoinError;
 use villein_core::internal::log::Accusation;
-use villein_core::{Incarnation, JoinError, Level, Log, MemberEventKind, Name, Time};
+use villein_core::{Incarnation, Level, Log, MemberEventKind, Name, Time};
 
 use super::Observer;
 use crate::describe::reply::ReplyLine;

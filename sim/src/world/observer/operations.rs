@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::{Command, Filter, Name, QueryEvent, SwimState};
+use villein_core::diagnosis::SwimState;
+use villein_core::{Command, Filter, Name, QueryEvent};
 
 use super::Observer;
 use crate::check::Broken;

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::io::Activity;
+use crate::api::io::{Activity, Output};
 use crate::api::measurement::Measurement;
 use crate::base::age::{Age, Dated};
 use crate::base::limits;
@@ -185,7 +185,10 @@ impl Round {
             for parts in &packets {
                 ctx.send_parts(Activity::Serf, to, parts);
                 let lengths = parts.iter().map(Vec::len);
-                ctx.measured.extend(lengths.map(Measurement::SerfSent));
+                if ctx.config.measure {
+                    let sent = lengths.map(Measurement::SerfSent);
+                    ctx.out.extend(sent.map(Output::Measurement));
+                }
             }
         }
         targets.is_empty()

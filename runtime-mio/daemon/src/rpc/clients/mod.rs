@@ -28,9 +28,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use mio::Registry;
-use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
-use villein_core::{Cause, RequestId, Time};
+use villein_core::diagnosis::Cause;
+use villein_core::{RequestId, Time};
 
 use crate::context::{Context, Pending, Ticket};
 use crate::deadline::earliest;
@@ -134,8 +134,8 @@ impl Clients {
             let text = format!(
                 "RPC clients are refused, because {limit} are connected. Look for a program that leaks connections, or raise LimitNOFILE."
             );
-            let trouble = villein_core::Request::Trouble(Cause::RpcRefused, Some(text));
-            context.request(Asker::Nobody, trouble);
+            let trouble = villein_core::Report::Trouble(Cause::RpcRefused, Some(text));
+            context.report(trouble);
         }
         self.rpc.budget.renew();
         self.round = self.rpc.ids().into();

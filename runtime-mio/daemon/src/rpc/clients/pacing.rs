@@ -18,8 +18,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use villein::internal::driver::context::Asker;
-use villein_core::Time;
+use villein_core::{Report, Time};
 
 use super::Clients;
 use crate::context::{Context, Pending, Ticket};
@@ -48,10 +47,10 @@ impl Clients {
             }
         }
         for &id in paused.difference(&self.paused) {
-            context.request(Asker::Nobody, villein_core::Request::PauseResponses(id));
+            context.report(Report::PauseResponses(id));
         }
         for &id in self.paused.difference(&paused) {
-            context.request(Asker::Nobody, villein_core::Request::ResumeResponses(id));
+            context.report(Report::ResumeResponses(id));
         }
         self.paused = paused;
     }
@@ -77,13 +76,14 @@ impl Clients {
         if disconnected.is_empty() {
             return;
         }
-        let is_query = |it: &Ticket| matches!(orphan(it, &disconnected), Some(Request::Query(_)));
-        for id in context.forget(is_query) {
-            context.end_query(id);
-        }
-        let is_run = |it: &Ticket| matches!(orphan(it, &disconnected), Some(Request::Run(_)));
-        for id in context.forget(is_run) {
-            context.request(Asker::Nobody, villein_core::Request::EndRun(id));
+        let goes_on = |it: &Ticket| {
+            matches!(
+                orphan(it, &disconnected),
+                Some(Request::Query(_) | Request::Run(_))
+            )
+        };
+        for id in context.forget(goes_on) {
+            context.report(Report::Abandon(id));
         }
     }
 }

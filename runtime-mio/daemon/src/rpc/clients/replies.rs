@@ -6,11 +6,12 @@
 //! client may have disconnected meanwhile, and then nothing is sent.
 
 use villein::internal::driver::End;
-use villein::internal::driver::parts::Answer;
 use villein::internal::log::Logger;
+use villein_core::error::CommandError;
 use villein_core::internal::command::JoinErrors;
 use villein_core::internal::go::quoted::GoQuoted;
-use villein_core::{CommandError, Event, Loss, Missed, Name, Note, Reply, RunUpdate};
+use villein_core::run::RunUpdate;
+use villein_core::{Event, Loss, Missed, Name, Reply};
 
 use crate::context::{Context, Pending};
 use crate::rpc::clients::Clients;
@@ -20,39 +21,6 @@ use crate::rpc_protocol::{
 };
 
 impl Clients {
-    /// Passes the core's answer to a client's request on.
-    pub(crate) fn on_answer(
-        &mut self,
-        context: &mut Context<'_>,
-        pending: &Pending,
-        answer: Answer,
-    ) {
-        // The client may already be waiting for the reply to its next request.
-        if pending.is_confirmed.get() {
-            return;
-        }
-        let body = match answer {
-            Answer::Reply(reply) => return self.on_reply(context, pending, reply),
-            Answer::Note(Note::Run(_, update)) => {
-                return self.on_run_update(context, pending, *update);
-            }
-            Answer::Note(Note::Pinged(_, answered)) => Body::Pinged(names(&answered)),
-            // Serf replies at once, so clients have timeouts that are shorter than the wait for the join.
-            Answer::Note(Note::EventHeld(_)) => {
-                if let Request::Event {
-                    awaits_join: true, ..
-                } = pending.request
-                {
-                    return;
-                }
-                pending.is_confirmed.set(true);
-                Body::None
-            }
-            Answer::Note(_) => Body::None,
-        };
-        self.reply(context, pending.client, &rpc::Reply::with(body));
-    }
-
     fn reply(&mut self, context: &mut Context<'_>, id: u64, reply: &rpc::Reply) {
         if let Some(client) = self.rpc.client(id) {
             client.session.reply(reply);
@@ -60,7 +28,12 @@ impl Clients {
         self.rpc.limit_backlog(id, context.logger);
     }
 
-    fn on_reply(&mut self, context: &mut Context<'_>, pending: &Pending, reply: Reply) {
+    /// Passes the core's reply to a client's request on.
+    pub(crate) fn on_reply(&mut self, context: &mut Context<'_>, pending: &Pending, reply: Reply) {
+        // The client may already be waiting for the reply to its next request.
+        if pending.is_confirmed.get() {
+            return;
+        }
         let id = pending.client;
         let seq = pending.seq;
         let request = &pending.request;
@@ -100,12 +73,30 @@ impl Clients {
                 }
             }
             Reply::Why(diagnosis) => rpc::Reply::with(Body::Why(views::diagnosis(*diagnosis))),
+            Reply::Run(update) => return self.on_run_update(context, pending, update),
+            Reply::Pinged(answered) => rpc::Reply::with(Body::Pinged(names(&answered))),
+            Reply::EventHeld
+                if matches!(
+                    request,
+                    Request::Event {
+                        awaits_join: true,
+                        ..
+                    }
+                ) =>
+            {
+                return;
+            }
+            // Serf replies at once, so clients have timeouts that are shorter than the wait for the join.
+            Reply::EventHeld => {
+                pending.is_confirmed.set(true);
+                rpc::Reply::ok()
+            }
             Reply::ForceLeft
             | Reply::Rejoined
             | Reply::EventSent
             | Reply::Responded
             | Reply::TagsSet
-            | Reply::QueryEnded
+            | Reply::ReleasesFound
             | Reply::Stopping => rpc::Reply::ok(),
             Reply::Failed(error) => {
                 rpc::Reply::error(request, log_failure(request, &error, context.logger))
@@ -196,7 +187,7 @@ impl Clients {
         }
         let key = match event {
             Event::Query(query) => Some(query.key),
-            Event::Members { .. } | Event::User(_) | Event::Shutdown(_) => None,
+            _ => None,
         };
         match views::stream_event(event) {
             Some(event) => self.rpc.publish(&event, key, context.logger),

@@ -80,12 +80,12 @@ impl Clients {
                 Body::Coordinate(coordinate.map(views::coordinate))
             }
             Request::Join { existing, .. } if existing.is_empty() => Body::Joined(0),
-            Request::Run(run) => match villein_core::Run::try_from(run.clone()) {
+            Request::Run(run) => match villein_core::run::Run::try_from(run.clone()) {
                 Ok(run) => {
                     // `pace_queries` sets the real time at the end of this turn.
                     self.heartbeat_due = Some(context.now);
-                    let asker = Asker::Part(ticket(id, client, request));
-                    return context.request(asker, villein_core::Request::Run(Box::new(run)));
+                    return context
+                        .command(ticket(id, client, request), Command::Run(Box::new(run)));
                 }
                 Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
             },
@@ -96,8 +96,8 @@ impl Clients {
                 return client.session.reply(&rpc::Reply::error(&request, problem));
             }
             Request::Ping { nodes } => {
-                let ping = villein_core::Request::Ping(nodes.iter().map(Name::new).collect());
-                return context.request(Asker::Part(ticket(id, client, request)), ping);
+                let ping = Command::Ping(nodes.iter().map(Name::new).collect());
+                return context.command(ticket(id, client, request), ping);
             }
             Request::FindReleases { nodes } if nodes.len() > limits::RELEASES_FOUND_MAX => {
                 let count = nodes.len();
@@ -107,8 +107,8 @@ impl Clients {
             }
             Request::FindReleases { nodes } => {
                 let names = nodes.iter().map(Name::new).collect();
-                let find = villein_core::Request::FindReleases(names);
-                return context.request(Asker::Part(ticket(id, client, request)), find);
+                let find = Command::FindReleases(names);
+                return context.command(ticket(id, client, request), find);
             }
             Request::StopRun { seq } => {
                 stop_run(id, *seq, context);
@@ -202,10 +202,7 @@ fn ticket(id: u64, client: &Client, request: Request) -> Ticket {
 fn ask_for_releases(names: &[Vec<u8>], context: &mut Context<'_>) {
     if !names.is_empty() {
         let names = names.iter().take(limits::RELEASES_ASKED_MAX).map(Name::new);
-        context.request(
-            Asker::Nobody,
-            villein_core::Request::AskReleases(names.collect()),
-        );
+        context.report(villein_core::Report::AskReleases(names.collect()));
     }
 }
 
@@ -214,7 +211,7 @@ fn stop_run(client: u64, seq: u64, context: &mut Context<'_>) {
     let is_it = |ticket: &Ticket| matches!(ticket, Ticket::Client(it) if it.client == client && it.seq == seq);
     let run = context.tickets().find(|(_, ticket)| is_it(ticket));
     if let Some(id) = run.map(|(id, _)| id) {
-        context.request(Asker::Nobody, villein_core::Request::StopRun(id));
+        context.report(villein_core::Report::StopRun(id));
     }
 }
 

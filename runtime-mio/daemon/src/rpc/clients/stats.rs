@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
+use villein_core::diagnosis::{Reach, Trouble};
 use villein_core::internal::go::duration::GoDuration;
 use villein_core::internal::keyring::SEALED_MAX;
 use villein_core::internal::time::About;
-use villein_core::{Name, Node, Profile, Reach, Trouble};
+use villein_core::{Name, Node, Profile};
 
 use crate::config::CheckedSettings;
 use crate::handler_dispatch::Load;
@@ -62,7 +63,7 @@ pub(crate) fn sections(
     sections
 }
 
-fn serf(stats: &villein_core::Stats) -> Pairs {
+fn serf(stats: &villein_core::diagnosis::Stats) -> Pairs {
     let mut serf = vec![
         ("members", stats.members.to_string()),
         ("failed", stats.failed.to_string()),
@@ -82,7 +83,7 @@ fn serf(stats: &villein_core::Stats) -> Pairs {
     pairs(serf)
 }
 
-fn gossip(node: &Node, stats: &villein_core::Stats, profile: Profile) -> Pairs {
+fn gossip(node: &Node, stats: &villein_core::diagnosis::Stats, profile: Profile) -> Pairs {
     let config = node.config();
     let mut gossip = vec![
         ("contact", node.contact().to_string()),

@@ -8,7 +8,8 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::{Cause, Name};
+use villein_core::Name;
+use villein_core::diagnosis::Cause;
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::writer::ScenarioWriter;

@@ -7,7 +7,8 @@ use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use villein_core::{Cause, Finding, Name};
+use villein_core::Name;
+use villein_core::diagnosis::{Cause, Finding};
 
 use crate::scenario::Scenario;
 use crate::workers::results;

@@ -7,7 +7,7 @@ use super::case::Case;
 use super::explanation::{Advice, Explanation};
 use super::survey::ASKER;
 use super::words::{NAMES_SHOWN, names};
-use crate::api::open::Contact;
+use crate::api::contact::Contact;
 use crate::api::why::{Cause, Trouble};
 use crate::base::faults;
 use crate::base::types::JoinTarget;

@@ -8,8 +8,8 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::contact::Contact;
 use crate::api::event::Status;
-use crate::api::open::Contact;
 use crate::api::why::{Failure, Reason, SendError, Trouble};
 use crate::base::types::{GossipAddr, Name};
 use crate::state::evidence::{Pauses, Restarts, Tcp, UnreadableHost};
