@@ -10,7 +10,7 @@ use villein_core::internal::limits::{PERSISTS_MAX, STREAMS_BYTES_MAX};
 
 // The loop.
 
-/// Network inputs per turn (ARCHITECTURE.md: the contract, 2).
+/// Network inputs per turn, after which the due timers fire.
 pub(crate) const INPUTS_PER_TURN: usize = 64;
 /// Bytes read from streams per turn. The rest of the turn reads only datagrams, so that clients and
 /// timers do not wait.
@@ -30,8 +30,6 @@ pub(crate) const EVENTS_UNREAD_MAX: usize = 4_096;
 pub(crate) const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Time for the last event handlers before the shutdown.
 pub(crate) const HANDLERS_END_MAX: Duration = Duration::from_secs(5);
-/// Time for sending the last user events before the shutdown.
-pub(crate) const EVENTS_END_MAX: Duration = Duration::from_secs(2);
 /// Time for all clients to read their remaining data at shutdown.
 pub const CLIENT_GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// Part of [`SHUTDOWN_MAX`] for the disk. The rest is reserved for clients and output.

@@ -28,9 +28,11 @@ pub enum Command {
         /// Whether past user events of the cluster are delivered too.
         replay: bool,
     },
-    /// Leaves the cluster gracefully. The node keeps responding until it is dropped.
+    /// Leaves the cluster gracefully. If user events wait for the join, the leave does too. The node keeps
+    /// responding until it is dropped.
     Leave,
-    /// Joins again after a leave, in the same process (U-15).
+    /// Joins again after a leave, in the same process.
+    // See U-15.
     Rejoin,
     /// Changes a failed member to one that has left.
     ForceLeave {
@@ -68,9 +70,9 @@ pub enum Command {
     ReplaceTags(Tags),
     /// Changes or lists the encryption keys of all members.
     Key(KeyRequest),
-    /// Announces that the process is about to end without a leave. It has the full suspicion
-    /// timeout to return before it is reported as failed, even if its host refuses connections.
-    /// Pass no further input after the reply.
+    /// Prepares the end of the process without a leave, or after one. The node first waits for its join if
+    /// user events do, and sends its accepted events for up to 2 seconds. Then it announces the stop, so that
+    /// it has the full suspicion timeout to return, even if its host refuses connections. Exit after the reply.
     Stop,
     /// Lets the members test their links, and finds the causes of faults: all, or those of the
     /// member with this name or IP address. It takes 5 to 12 seconds.
@@ -100,8 +102,8 @@ pub struct Question {
     pub ack: bool,
     /// Number of other members through which each ack and response is sent in addition.
     pub relay_factor: u8,
-    /// Time during which responses are accepted. `None` derives it from the cluster size
-    /// (protocol.md 2.8).
+    /// Time during which responses are accepted. `None` derives it from the cluster size.
+    // See protocol.md 2.8.
     pub timeout: Option<Duration>,
 }
 
@@ -245,8 +247,9 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// The result of a key operation on all members (protocol.md 2.9). It is a success only if it
+/// The result of a key operation on all members. It is a success only if it
 /// succeeded on every member.
+// See protocol.md 2.9.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyOutcome {
     /// Number of members when the operation started.
@@ -282,7 +285,8 @@ impl KeyOutcome {
     }
 }
 
-/// The reason why a join target was not contacted. `Display` writes upstream's line (rpc.md 5).
+/// The reason why a join target was not contacted. `Display` writes upstream's line.
+// See rpc.md 5.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum JoinError {
     /// The name could not be resolved.
@@ -449,6 +453,9 @@ pub enum CommandError {
     /// A record could not be stored. Contains the cause.
     #[error("{0}")]
     NotKept(String),
+    /// A stop has replaced a leave that was still waiting for the join.
+    #[error("the agent stops without a leave")]
+    Stopping,
 }
 
 #[cfg(test)]

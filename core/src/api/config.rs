@@ -16,7 +16,8 @@ use crate::wire::Encoding;
 use crate::wire::keyring::Key;
 use crate::wire::tags::{self, TagCosts};
 
-/// Default timings for a kind of network (protocol.md 1.2).
+/// Default timings for a kind of network.
+// See protocol.md 1.2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Profile {
     /// One site.
@@ -125,7 +126,8 @@ pub struct Config {
     pub simulation: bool,
     /// Whether log records of level TRACE are emitted.
     pub trace: bool,
-    /// Whether the highest incarnation in use is emitted as a record to store (U-04).
+    /// Whether the highest incarnation in use is emitted as a record to store.
+    // See U-04.
     pub persist: bool,
     // A `Config` that an earlier release has serialized ends here.
     /// Which user events and runs the node delivers, and how.
@@ -194,7 +196,8 @@ impl Default for DeliveryConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NackTiming {
     /// After this part of `min(probe_timeout, probe_interval - probe_timeout)`, so that it arrives
-    /// in time. A nack that cannot arrive in time is not expected (U-01).
+    /// in time. A nack that cannot arrive in time is not expected.
+    // See U-01.
     Fitted {
         /// The part in thousandths. The default is 800.
         permille: u16,
@@ -207,14 +210,16 @@ pub enum NackTiming {
     },
 }
 
-/// Settings of the snapshot (cli.md 3.9).
+/// Settings of the snapshot.
+// See cli.md 3.9.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotConfig {
     /// Whether the snapshot's peers are contacted again even after a leave.
     pub rejoin_after_leave: bool,
 }
 
-/// The windows in which events are coalesced (protocol.md 2.11).
+/// The windows in which events are coalesced.
+// See protocol.md 2.11.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coalesce {
     /// Maximum time that an event is delayed.
@@ -231,7 +236,8 @@ impl Coalesce {
     };
 }
 
-/// Join targets that are contacted until one responds (cli.md 3.7).
+/// Join targets that are contacted until one responds.
+// See cli.md 3.7.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryJoin {
     /// The nodes to contact.
@@ -361,7 +367,8 @@ impl Lifeguard {
     /// This implementation's defaults.
     pub const OURS: Self = Self::new(Profile::Lan);
 
-    /// Upstream's behaviour, including its defects (protocol.md 1.5, 3.2).
+    /// Upstream's behaviour, including its defects.
+    // See protocol.md 1.5, 3.2.
     pub const UPSTREAM: Self = Self {
         nacks: NackTiming::OfTimeout { permille: 1000 },
         hearsay_confirms: true,

@@ -113,7 +113,8 @@ impl fmt::Display for MemberEventKind {
     }
 }
 
-/// A member's status in Serf (protocol.md 2.2).
+/// A member's status in Serf.
+// See protocol.md 2.2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Status {
     /// Unknown to Serf.

@@ -25,7 +25,7 @@ use crate::wire::WireError;
 /// One input of a node.
 #[derive(Clone, Debug)]
 pub struct Input<'a> {
-    /// The time of the input. It is never earlier than that of the previous input.
+    /// The current time of the driver's monotonic clock.
     pub at: Time,
     /// The event.
     pub stimulus: Stimulus<'a>,
@@ -364,9 +364,11 @@ pub struct PersistError(pub String);
 /// A record that must survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Persist {
-    /// The highest incarnation that this node has used (U-04). After a restart it starts above it.
+    /// The highest incarnation that this node has used. After a restart it starts above it.
+    // See U-04.
     Incarnation(crate::base::types::Incarnation),
-    /// Lines for the snapshot file (cli.md 3.9).
+    /// Lines for the snapshot file.
+    // See cli.md 3.9.
     Snapshot {
         /// The lines.
         lines: Box<[u8]>,

@@ -188,6 +188,7 @@ records! {
     Debug Repairing(name: Name) => "memberlist: Repairing the member list or query clock by a push/pull with {name}";
     Warn LateAcks(name: Name, round_trip: Duration, timeout: Duration) => "memberlist: Acks from {name} are late: they take {} ms, but the probe timeout is {} ms. A link is slow or full, or a host is overloaded{}", round_trip.as_millis(), timeout.as_millis(), profile_advice(*timeout);
     Info KeyChanged(change: KeyChange, fingerprint: String, asker: Name) => "serf: {change} the key with the fingerprint {fingerprint}, as asked by '{asker}'";
+    Warn EndsBeforeJoin(count: usize) => "agent: user events may reach no other member, because this agent ends before it has joined (count: {count})";
     Err LookupUnanswered(id: ResolveId, time: Duration) => "serf: error of the driver: it has not answered Output::Resolve {} for {}, which blocks all joins. Each needs a Stimulus::Resolved, even after a failure. This is logged once", id.0, GoDuration(*time);
     Err WriteUnanswered(id: PersistId, time: Duration) => "serf: error of the driver, unless the disk hangs: it has not answered Output::Persist {} for {}, which can block a leave or a change of tags or keys. Each needs a Stimulus::Persisted, even after a failure. This is logged once", id.0, GoDuration(*time);
     Err BadStreamId(id: StreamId) => "serf: error of the driver: it has accepted a stream with the id {}, which is even or in use. Such streams are aborted. This is logged once", id.0;

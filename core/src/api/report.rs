@@ -76,17 +76,10 @@ pub enum Report {
     AskReleases(Vec<Name>),
 
     // The end of the process.
-    /// Ends the wait of a leave for user events, and reports this node's own leave as soon as
-    /// possible, because the program must stop soon.
+    /// Ends the waits of a leave or a stop for user events, because the program must exit soon. A stop is
+    /// then answered at once, and a leave reports this node's own leave event as soon as possible.
     Hurry,
     /// Completes the snapshot of a driver that [reports handled events](Self::EventsHandled), so that the
     /// next process gets those that were received but not handled. It is the last input.
     Exiting,
-    /// Sends the accepted user events without pauses and refuses all further ones, because the
-    /// program is about to stop. [`Node::is_sending_events`](crate::Node::is_sending_events) tells
-    /// when they are sent.
-    DrainEvents,
-    /// Passes in a datagram from this address without its user events and the messages that start a
-    /// timeout. A [`Backlog`](crate::Backlog) creates this report after a stall.
-    TakeAnswers(#[serde(with = "socket_addr")] SocketAddr, Box<[u8]>),
 }

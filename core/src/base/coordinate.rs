@@ -60,7 +60,8 @@ impl Coordinate {
 
     /// Returns `true` if an honest node can have this coordinate. All numbers must be finite, error
     /// and height not negative, and vector, height and adjustment at most 10 s long. Upstream only
-    /// requires finite numbers (U-32).
+    /// requires finite numbers.
+    // See U-32.
     pub fn is_valid(&self) -> bool {
         self.is_finite() && self.is_in_bounds()
     }

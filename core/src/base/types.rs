@@ -138,14 +138,14 @@ impl Name {
 
 impl Name {
     /// Checks that there are no control characters. Pings contain the name, and an attacker who
-    /// chooses a member's name and address could send commands to a server that reads lines of text
-    /// (U-108).
+    /// chooses a member's name and address could send commands to a server that reads lines of text.
     ///
     /// If `strict`, also checks upstream's optional rule: 1 to 128 characters, all of them ASCII
     /// letters, digits, `-` or `.`.
     ///
     /// # Errors
     /// Returns the violated rule, with upstream's text if there is one.
+    // See U-108.
     pub fn check(&self, strict: bool) -> Result<(), NameError> {
         let bytes = self.as_bytes();
         if !strict {
@@ -267,8 +267,9 @@ impl fmt::Debug for Name {
 /// An IP address in its original form of 4 or 16 bytes, with a port.
 ///
 /// An agent that listens on all addresses announces its IPv4 address in 16 bytes, any other one in
-/// 4 (gossip-wire.md 4.7). The forms are different values, because members must pass them on
+/// 4. The forms are different values, because members must pass them on
 /// unchanged. `is_same` compares what they mean.
+// See gossip-wire.md 4.7.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GossipAddr {
     ip: IpBytes,
@@ -293,7 +294,8 @@ impl GossipAddr {
     }
 
     /// Makes an address of 16 bytes even from IPv4, as an agent that listens on all addresses sends
-    /// it (rpc.md 6).
+    /// it.
+    // See rpc.md 6.
     pub const fn in_16_bytes(addr: SocketAddr) -> Self {
         let ip = match addr.ip() {
             IpAddr::V4(ip) => ip.to_ipv6_mapped(),
@@ -374,7 +376,8 @@ impl fmt::Debug for GossipAddr {
     }
 }
 
-/// The six version bytes `[pmin, pmax, pcur, dmin, dmax, dcur]` (gossip-wire.md 4.3).
+/// The six version bytes `[pmin, pmax, pcur, dmin, dmax, dcur]`.
+// See gossip-wire.md 4.3.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -468,7 +471,8 @@ impl fmt::Debug for Meta {
 pub struct Incarnation(pub u32);
 
 impl Incarnation {
-    /// Returns the next incarnation. Saturates instead of wrapping (U-13).
+    /// Returns the next incarnation. Saturates instead of wrapping.
+    // See U-13.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -486,7 +490,8 @@ impl fmt::Display for Incarnation {
 )]
 pub struct SeqNo(pub u32);
 
-/// The random part of a query's identity. Our own ids have 31 bits (gossip-wire.md 6.4).
+/// The random part of a query's identity. Our own ids have 31 bits.
+// See gossip-wire.md 6.4.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

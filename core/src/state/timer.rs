@@ -129,6 +129,8 @@ timers! {
         Releases => Serf,
         /// The askers for which datagrams wait are pinged again.
         UnprovenAskers => Serf,
+        /// A leave or a stop ends its wait for user events.
+        Ending => Upkeep,
     }
     Node(NodeTimer) {
         /// The next answer to a push/pull may be sent.

@@ -1,4 +1,4 @@
-//! Pings on a client's request ([`Request::Ping`](crate::Request::Ping)).
+//! Pings on a client's request ([`Command::Ping`](crate::Command::Ping)).
 //!
 //! A member that is listed as alive may have been unreachable for half a minute, because this node
 //! may itself be cut off and has not yet given up on it. A client that acts on failures, such as

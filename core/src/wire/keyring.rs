@@ -186,7 +186,8 @@ fn go_position(text: &[u8]) -> usize {
 }
 
 /// The reason why a key is invalid or the keyring cannot be changed. The texts are upstream's where
-/// they exist there (rpc.md 6.5).
+/// they exist there.
+// See rpc.md 6.5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum KeyError {
     /// The length is not valid for AES.

@@ -234,8 +234,8 @@ pub struct Envelope<'a> {
     pub label: &'a [u8],
 }
 
-/// The reason why received data is unusable. The texts are upstream's where they exist there
-/// (cli.md 2.6).
+/// The reason why received data is unusable. The texts are upstream's where they exist there.
+// See cli.md 2.6.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WireError {
     /// The data is shorter than announced.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use villein_core::config::DeliveryConfig;
 use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig, Versions, Wire};
-use villein_core::diagnosis::SwimState;
+use villein_core::diagnosis::{OwnEvents, SwimState};
 use villein_core::error::{CommandError, WireError};
 use villein_core::internal::Timer;
 use villein_core::internal::limits;

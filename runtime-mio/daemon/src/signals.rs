@@ -20,6 +20,7 @@ use villein::internal::driver::context::Asker;
 use villein::internal::driver::{End, Stage};
 use villein::internal::log::Logger;
 use villein::internal::os::threads::Watched;
+use villein_core::error::CommandError;
 use villein_core::{MemberEventKind, Reply};
 
 use crate::context::{Context, Ticket};
@@ -121,7 +122,7 @@ pub(super) fn on_signal(
         return metrics.dump(context);
     }
     if !matches!(context.stage(), Stage::Starting | Stage::Running) {
-        context.cancel_join_wait();
+        context.hurry();
     }
     match context.stage() {
         Stage::Running => {}
@@ -156,7 +157,10 @@ pub(super) fn on_signal(
 
 /// Handles the result of a leave requested by a signal.
 pub(super) fn on_leave_reply(context: &mut Context<'_>, reply: &Reply) {
-    if let Reply::Failed(error) = reply {
+    // A second signal replaces the leave with a stop, which is no error.
+    if let Reply::Failed(error) = reply
+        && *error != CommandError::Stopping
+    {
         context.logger.print(format_args!("==> Error: {error}"));
         context.stop(End::ABRUPT);
     }

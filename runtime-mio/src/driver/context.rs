@@ -11,11 +11,12 @@ use std::mem;
 use std::time::Duration;
 
 use mio::Registry;
+use villein_core::diagnosis::OwnEvents;
 use villein_core::{Command, Node, Report, RequestId, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
-use crate::driver::shutdown::{EndDelay, StopLimit};
+use crate::driver::shutdown::StopLimit;
 use crate::driver::stage::{End, LeaveDeadline, Stage};
 use crate::limits::HANDLERS_END_MAX;
 use crate::log::Logger;
@@ -48,7 +49,8 @@ pub(crate) struct Commands<Ticket> {
     /// What the core gets after the current call.
     queue: Vec<Stimulus<'static>>,
     has_requested_leave: bool,
-    pub(super) end_delay: EndDelay<Ticket>,
+    /// Set if the stop of the node must not wait.
+    pub(super) is_hurried: bool,
 }
 
 /// The requester of a command, which gets the reply.
@@ -66,7 +68,7 @@ impl<Ticket> Commands<Ticket> {
             next_id: 0,
             queue: Vec::new(),
             has_requested_leave: false,
-            end_delay: EndDelay::NEW,
+            is_hurried: false,
         }
     }
 
@@ -162,11 +164,7 @@ impl<Ticket> Context<'_, Ticket> {
         self.commands.has_requested_leave = true;
         self.logger
             .info(format_args!("agent: requesting graceful leave from Serf"));
-        if self.node.events_awaiting_join() > 0 {
-            self.commands.end_delay.leaves.push(asker);
-        } else {
-            self.commands.give(asker, Command::Leave);
-        }
+        self.commands.give(asker, Command::Leave);
     }
 
     /// Leaves the cluster, then stops.
@@ -191,14 +189,14 @@ impl<Ticket> Context<'_, Ticket> {
     /// early enough for the handlers of this agent's own leave event to run.
     pub fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
         // An early cut would also end a wait for the join, and lose the events that a client was told of.
-        let favours_handlers = has_leave_handlers && self.node.events_awaiting_join() == 0;
+        let favours_handlers =
+            has_leave_handlers && self.node.stats().own_events != OwnEvents::Held;
         *self.stop_limit = Some(StopLimit::new(self.now, timeout, favours_handlers));
     }
 
-    /// Lets a stop no longer wait for the agent's join, and drops a leave that does.
-    pub fn cancel_join_wait(&mut self) {
-        self.commands.end_delay.is_cancelled = true;
-        self.commands.end_delay.leaves.clear();
+    /// Lets the stop of the agent no longer wait for its user events.
+    pub const fn hurry(&mut self) {
+        self.commands.is_hurried = true;
     }
 
     /// Stops the agent at once.
@@ -242,7 +240,13 @@ impl<P: Parts> Driver<P> {
         self.carry_out_commands();
     }
 
-    fn carry_out_commands(&mut self) {
+    pub(super) fn carry_out_commands(&mut self) {
+        // A command would fire the timers between two waiting acks. The reports wait with it, because they
+        // may name it.
+        let is_command = |it: &Stimulus<'_>| matches!(it, Stimulus::Command { .. });
+        if self.is_reading && self.commands.queue.iter().any(is_command) {
+            return;
+        }
         for stimulus in mem::take(&mut self.commands.queue) {
             let now = self.prepare_command();
             self.feed(now, stimulus);

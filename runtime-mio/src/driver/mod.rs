@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `options.rs`, `start.rs` | The start |
 //! | `outputs.rs` | Performs the outputs of the core |
-//! | `stall.rs` | Keeps the inputs in order after the process was stopped |
+//! | `stall.rs` | Reads what has waited after the process was stopped |
 //! | `parts.rs`, `context.rs` | How the loop calls its parts, and what they may use |
 //! | `controls.rs`, `program.rs` | Serve an `Agent` without I/O, for this driver and the simulated one |
 //! | `own_address/`, `moving.rs` | Watch the advertised address, and follow it |
@@ -64,7 +64,7 @@ use crate::driver::options::Exit;
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Parts, Polled};
 use crate::driver::program::{Action, Program};
-use crate::driver::shutdown::StopLimit;
+use crate::driver::shutdown::{NodeStop, StopLimit};
 use crate::files::Files;
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
@@ -80,9 +80,6 @@ use crate::os::tokens::Source;
 const ENTROPY_INTERVAL: Duration = Duration::from_hours(1);
 /// Interval at which the stack is wiped if the node has keys.
 const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
-/// Interval at which a leaving agent checks whether its last user events have been sent. It has to
-/// poll, because the end of that sending does not trigger housekeeping.
-const EVENTS_CHECKED_EVERY: Duration = Duration::from_millis(10);
 /// Outputs for which memory stays allocated. A join has several for each member.
 const OUTPUTS_KEPT: usize = 256;
 /// Smallest change of the suspended time that counts as a suspend.
@@ -112,6 +109,8 @@ pub struct Driver<P: Parts> {
     batch: Vec<Output>,
     /// Set while outputs are being performed.
     is_performing: bool,
+    /// Set from the first arrival of a turn until its timers have fired.
+    is_reading: bool,
     /// The buffer for all reads.
     buffer: Box<[u8]>,
     /// Next time to give the core fresh entropy.
@@ -121,8 +120,7 @@ pub struct Driver<P: Parts> {
     pauses: PauseDetector,
     program: Program,
     stage: Stage,
-    /// The time until which a stop waits for user events to be sent.
-    drain_until: Option<Time>,
+    node_stop: NodeStop,
     /// Set once a signal has asked for a stop.
     stop_limit: Option<StopLimit>,
     /// Set unless the configuration names the announced address.
@@ -164,7 +162,7 @@ impl<P: Parts> Driver<P> {
                 return Exit::BrokenPipe;
             }
             if let Stage::Stopping(end) = self.stage
-                && !self.drains_events()
+                && self.stop_node()
             {
                 return self.shut_down(end);
             }
@@ -190,29 +188,25 @@ impl<P: Parts> Driver<P> {
                 self.logger
                     .error(format_args!("agent: the poll loop cannot go on: {error}"));
                 self.stage = Stage::Stopping(End::ABRUPT);
+                self.commands.is_hurried = true;
                 return Ok(());
             }
         };
         let suspended = self.take_suspension(now);
         self.log_pause(now, suspended.unwrap_or_default());
         if let Some(length) = suspended {
-            let at = self.node.before_timers(now);
             let entropy = self.fresh_entropy();
-            self.feed(at, Stimulus::Suspended { length, entropy });
+            self.feed(now, Stimulus::Suspended { length, entropy });
         }
-        // Input that had arrived before this wake-up is handled before a deadline that has passed
-        // meanwhile. Otherwise a stall of this process would look like a silent peer
-        // (ARCHITECTURE.md: the contract, 2).
-        if self.node.was_stalled(now) {
+        if self.was_stalled(now) {
             self.catch_up(now);
         }
+        self.is_reading = true;
         for progress in self.network.take_progress() {
-            self.feed(self.node.before_timers(now), progress);
+            self.feed(now, progress);
         }
         self.take_network(now);
-        if self.node.next_deadline().is_some_and(|at| at <= now) {
-            self.feed(now, Stimulus::Tick);
-        }
+        self.end_reading(now);
         for stimulus in self
             .network
             .flush(now, self.poll.registry(), &mut self.logger)
@@ -225,6 +219,8 @@ impl<P: Parts> Driver<P> {
             self.feed(now, Stimulus::Entropy { bytes });
         }
         self.needs_housekeeping |= self.program.observe(&self.node, now);
+        // The end of the sending of events, from which a leave counts its time, has no output.
+        self.needs_housekeeping |= matches!(self.stage, Stage::Leaving(_));
         // Most turns of an idle agent handle one packet. Skipping housekeeping keeps its data out
         // of the processor caches.
         if self.needs_housekeeping || self.housekeeping_at <= now || self.parts.is_due(now) {
@@ -332,11 +328,9 @@ impl<P: Parts> Driver<P> {
     /// Returns the time of the next housekeeping if nothing happens before.
     fn next_housekeeping(&mut self, now: Time) -> Time {
         let stage = match self.stage {
-            Stage::Leaving(_) if self.node.is_sending_events() => Some(now + EVENTS_CHECKED_EVERY),
             Stage::Leaving(deadline) => Some(deadline.at()),
             Stage::Finishing { until, .. } => Some(until),
-            Stage::Stopping(_) => self.drain_until,
-            Stage::Starting | Stage::Running => None,
+            Stage::Starting | Stage::Running | Stage::Stopping(_) => None,
         };
         let deadlines = [
             stage,
@@ -384,13 +378,21 @@ impl<P: Parts> Driver<P> {
                 .next_arrival(now, registry, &mut buffer, &spent);
             let Some(arrival) = arrival else { break };
             self.parts.measure_arrival(&arrival, now);
-            // An ack that has been waiting in the socket counts before its probe times out.
-            self.feed(self.node.before_timers(now), arrival.stimulus(&buffer));
+            self.feed(now, arrival.stimulus(&buffer));
             let ended = self.now();
             spent.add(&arrival, ended.since(began));
             began = ended;
         }
         self.buffer = buffer;
+    }
+
+    /// Fires the due timers after the arrivals, and then gives the commands that have waited for that.
+    fn end_reading(&mut self, now: Time) {
+        if self.node.next_deadline().is_some_and(|at| at <= now) {
+            self.feed(now, Stimulus::Tick);
+        }
+        self.is_reading = false;
+        self.carry_out_commands();
     }
 
     /// Passes one input to the core and performs all resulting outputs.

@@ -18,6 +18,7 @@ use villein_core::{
 use crate::driver::Driver;
 use crate::driver::context::Asker;
 use crate::driver::parts::Parts;
+use crate::driver::shutdown::NodeStop;
 use crate::driver::stage::{End, STOPS_WITHOUT_LEAVE, Stage};
 
 impl<P: Parts> Driver<P> {
@@ -191,6 +192,7 @@ impl<P: Parts> Driver<P> {
                     context.finish(End::GRACEFUL)
                 });
             }
+            Reply::Stopping => self.node_stop = NodeStop::Done,
             Reply::TagsSet => {
                 self.call(self.last_input_at, |parts, context| parts.on_tags(context))
             }

@@ -4,16 +4,15 @@
 //! own limit. After a signal, a [`StopLimit`] also bounds their sum, because the sender of the signal
 //! will kill the process.
 //!
-//! A client may have been told that its event is sent, while that event still waits for the agent's join. A
-//! leave or a stop then lets the join go on first, as the client would have by waiting.
+//! The node decides what a leave and a stop wait for. The driver only *hurries* it, at a second signal or
+//! when the time is up.
 
 use std::io;
-use std::mem;
 use std::time::Duration;
 
 use mio::Events;
 use villein_core::internal::go::duration::GoDuration;
-use villein_core::{Command, Contact, Report, Time};
+use villein_core::{Command, Report, Time};
 
 use crate::driver::Driver;
 use crate::driver::context::Asker;
@@ -21,8 +20,7 @@ use crate::driver::options::Exit;
 use crate::driver::parts::Parts;
 use crate::driver::stage::{End, STOPPED, STOPS_WITHOUT_LEAVE, Stage};
 use crate::limits::{
-    CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_END_MAX, EVENTS_PER_TURN, HANDLERS_END_MAX,
-    OUTPUT_END_MAX,
+    CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_PER_TURN, HANDLERS_END_MAX, OUTPUT_END_MAX,
 };
 
 /// The part of a [`StopLimit`] that is reserved for the disk, the clients and the output.
@@ -72,21 +70,12 @@ impl StopLimit {
     }
 }
 
-/// The wait of a leave or a stop for the agent's join, without which its confirmed events could be lost.
-pub(super) struct EndDelay<Ticket> {
-    /// The requesters of the leaves that wait.
-    pub(super) leaves: Vec<Asker<Ticket>>,
-    /// The number of user events that it is for, or 0 if nothing waits.
-    events: usize,
-    pub(super) is_cancelled: bool,
-}
-
-impl<Ticket> EndDelay<Ticket> {
-    pub(super) const NEW: Self = Self {
-        leaves: Vec::new(),
-        events: 0,
-        is_cancelled: false,
-    };
+/// How far the node has got with its stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeStop {
+    NotAsked,
+    Asked,
+    Done,
 }
 
 impl<P: Parts> Driver<P> {
@@ -95,12 +84,8 @@ impl<P: Parts> Driver<P> {
     pub(crate) fn poll_leave(&mut self, now: Time) {
         let hurry_at = self.stop_limit.as_mut().map(|it| &mut it.hurry_at);
         let must_hurry = hurry_at.is_some_and(|it| it.take_if(|at| *at <= now).is_some());
-        if !self.commands.end_delay.leaves.is_empty() && !self.awaits_join(must_hurry) {
-            for asker in mem::take(&mut self.commands.end_delay.leaves) {
-                self.command(asker, Command::Leave);
-            }
-        }
-        if must_hurry {
+        // Without a leave, the events have all the time until the shutdown.
+        if must_hurry && !matches!(self.stage, Stage::Stopping(_)) {
             self.report(Report::Hurry);
         }
         let is_late = self.stop_limit.is_some_and(|it| it.stop_at <= now);
@@ -116,38 +101,17 @@ impl<P: Parts> Driver<P> {
         }
     }
 
-    /// Returns `true` while the end of the agent has to wait for its join. Warns if that wait is cut
-    /// short, or ends without a member.
-    fn awaits_join(&mut self, is_late: bool) -> bool {
-        let count = self.node.events_awaiting_join();
-        let wait = &mut self.commands.end_delay;
-        if count > 0 && !is_late && !wait.is_cancelled {
-            wait.events = count;
-            return true;
+    /// Lets the node stop. Returns `true` once it has.
+    pub(super) fn stop_node(&mut self) -> bool {
+        if self.node_stop == NodeStop::NotAsked {
+            self.node_stop = NodeStop::Asked;
+            self.command(Asker::Nobody, Command::Stop);
         }
-        let has_joined = count == 0 && self.node.contact() == Contact::Connected;
-        let count = count.max(mem::take(&mut wait.events));
-        if count > 0 && !has_joined {
-            self.logger.warn(format_args!(
-                "agent: user events may reach no other member, because this agent ends before it has joined (count: {count})"
-            ));
+        let is_late = self.stop_limit.is_some_and(|it| it.stop_at <= self.now());
+        if self.node_stop == NodeStop::Asked && (is_late || self.commands.is_hurried) {
+            self.report(Report::Hurry);
         }
-        false
-    }
-
-    /// Returns `true` while a stop has to wait for the user events that the agent has accepted.
-    pub(crate) fn drains_events(&mut self) -> bool {
-        let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
-        if self.drain_until.is_none() && self.awaits_join(stop_at <= self.now()) {
-            return true;
-        }
-        if self.drain_until.is_none() && self.node.is_sending_events() {
-            self.drain_until = Some(stop_at.min(self.now() + EVENTS_END_MAX));
-            // The next housekeeping makes the loop wake up at the new deadline.
-            self.housekeeping_at = Time::ZERO;
-            self.report(Report::DrainEvents);
-        }
-        self.node.is_sending_events() && self.drain_until.is_some_and(|until| self.now() < until)
+        self.node_stop == NodeStop::Done
     }
 
     /// Returns how long a step of the shutdown may wait. It leaves `reserved` for the following ones.
@@ -163,9 +127,6 @@ impl<P: Parts> Driver<P> {
             .info(format_args!("agent: requesting serf shutdown"));
         if !end.skips_warning {
             self.logger.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
-            // The agent may be restarting. Members that know that wait longer before they report
-            // it.
-            self.command(Asker::Nobody, Command::Stop);
         }
         self.call(self.last_input_at, |parts, context| {
             parts.log_undone(context)

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use villein_core::diagnosis::OwnEvents;
 use villein_core::{Node, Time};
 
 use crate::driver::options::Exit;
@@ -71,24 +72,34 @@ impl End {
 
 /// The time at which a driver stops waiting for its node to leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaveDeadline(Time);
+pub struct LeaveDeadline {
+    at: Time,
+    /// Set if the node was busy with its events at the last poll.
+    was_sending: bool,
+}
 
 impl LeaveDeadline {
     /// Returns the deadline of a leave that begins now.
     pub(crate) fn new(now: Time) -> Self {
-        Self(now + LEAVE_MAX)
+        Self {
+            at: now + LEAVE_MAX,
+            was_sending: false,
+        }
     }
 
     pub(crate) const fn at(self) -> Time {
-        self.0
+        self.at
     }
 
     /// Returns `true` if the leave has taken too long. While the node sends the user events that it
     /// has accepted, the deadline starts anew: the core has a limit of its own for that.
+    /// A driver calls this in every turn.
     pub(crate) fn poll(&mut self, node: &Node, now: Time) -> bool {
-        if node.is_sending_events() {
-            *self = Self::new(now);
+        let is_sending = node.stats().own_events != OwnEvents::Sent;
+        if is_sending || self.was_sending {
+            self.at = now + LEAVE_MAX;
         }
-        self.0 <= now
+        self.was_sending = is_sending;
+        self.at <= now
     }
 }

@@ -1,17 +1,13 @@
-//! Lets the packets that have arrived during a stall precede the timers that have expired in it.
+//! Reads the packets that have arrived during a stall before the timers fire that have expired in it.
 //!
 //! A process can be stopped at any point, by SIGSTOP or for lack of CPU time. Acks and responses then
-//! wait in its sockets. Any input with the current time fires all due timers, and the stall would
-//! look like silent peers (ARCHITECTURE.md: the contract, 2).
+//! wait in its sockets. The node lets them count, but only if it gets them before the next tick or command.
 //!
 //! # Invariants
 //!
 //! - After a stall, a turn knows the sockets that were ready at its time, even if its poll has
 //!   reported none of them. SIGCONT ends a poll in that way.
-//! - What starts a timeout of its own follows the timers, with the current time: a new connection, and
-//!   the datagrams that the core's [`Backlog`] postpones, such as a query.
-//! - A command that reacts to an output has the time of that output, so it fires no timer between two
-//!   waiting packets.
+//! - A command that reacts to an arrival waits for the end of the reading (`context.rs`).
 //! - If a running agent was stalled in the middle of a turn, waiting datagrams precede the next
 //!   command.
 
@@ -20,7 +16,8 @@ use std::mem;
 use std::time::Duration;
 
 use mio::Events;
-use villein_core::{Backlog, Stimulus, Time};
+use villein_core::Time;
+use villein_core::internal::limits::STALL_MIN;
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
@@ -32,12 +29,17 @@ use crate::os::tokens::Source;
 /// The time after which reading a backlog stops. It is too short to count as a stall, so that a flood
 /// cannot turn one stall into the next.
 const CATCH_UP_TIME: Duration = Duration::from_millis(50);
-/// The size of the postponed datagrams at which it stops too. The rest stays in the sockets.
-const POSTPONED_BYTES: usize = 1 << 20;
 /// The further polls of a turn after which it goes on, even if more sources are ready.
 const EXTRA_POLLS: usize = 32;
 
 impl<P: Parts> Driver<P> {
+    /// Returns `true` if the node's deadline has passed by more than an ordinary wake-up is late.
+    pub(super) fn was_stalled(&self, now: Time) -> bool {
+        self.node
+            .next_deadline()
+            .is_some_and(|at| now.since(at) >= STALL_MIN)
+    }
+
     /// Sleeps until a source is ready or `timeout` has passed, and records the ready sources. Returns
     /// the time of the turn that follows.
     pub(super) fn sleep(
@@ -48,7 +50,7 @@ impl<P: Parts> Driver<P> {
         let mut is_complete = self.poll_sources(events, timeout)?;
         let now = self.now();
         // The stall may have begun between the poll and the reading of the clock.
-        is_complete &= !self.node.was_stalled(now);
+        is_complete &= !self.was_stalled(now);
         for _ in 0..EXTRA_POLLS {
             if is_complete {
                 break;
@@ -83,27 +85,14 @@ impl<P: Parts> Driver<P> {
     /// Passes in what has waited during a stall, and fires the due timers.
     pub(super) fn catch_up(&mut self, now: Time) {
         let mut buffer = mem::take(&mut self.buffer);
-        let mut backlog = Backlog::default();
-        let (mut later, mut postponed_bytes) = (Vec::new(), 0);
+        self.is_reading = true;
         for next_arrival in [Network::next_datagram, Network::next_on_open_stream] {
             let mut count = 0;
             while let Some(arrival) = next_arrival(&mut self.network, &mut buffer) {
                 self.parts.measure_arrival(&arrival, now);
-                let stimulus = arrival.stimulus(&buffer);
-                if let Arrival::Datagram(from, len) = arrival
-                    && let Some(postponed) = backlog.postpone(&self.node, &stimulus)
-                {
-                    later.push((from, buffer[..len].to_vec()));
-                    postponed_bytes += len;
-                    if let Some(answers) = postponed.answers {
-                        self.feed(self.node.before_timers(now), Stimulus::Report(answers));
-                    }
-                } else {
-                    self.feed(self.node.before_timers(now), stimulus);
-                }
+                self.feed(now, arrival.stimulus(&buffer));
                 count += 1;
-                let has_read_enough =
-                    self.now().since(now) >= CATCH_UP_TIME || postponed_bytes >= POSTPONED_BYTES;
+                let has_read_enough = self.now().since(now) >= CATCH_UP_TIME;
                 // A peer's request is no answer, and a burst of push/pulls would prolong the stall.
                 let is_request = matches!(arrival, Arrival::Bytes(id, _) if !id.is_ours());
                 if (count >= INPUTS_PER_TURN || is_request) && has_read_enough {
@@ -112,20 +101,16 @@ impl<P: Parts> Driver<P> {
             }
         }
         self.buffer = buffer;
-        self.feed(now, Stimulus::Tick);
-        for (from, bytes) in later {
-            let bytes = &bytes;
-            self.feed(now, Stimulus::Datagram { from, bytes });
-        }
+        self.end_reading(now);
     }
 
-    /// Passes in the datagrams that must precede a command or request, and returns its time.
+    /// Passes in the datagrams that must precede a command or report, and returns its time.
     pub(super) fn prepare_command(&mut self) -> Time {
-        if self.is_performing {
+        if self.is_performing || self.is_reading {
             return self.last_input_at;
         }
         let now = self.now();
-        if matches!(self.stage, Stage::Running) && self.node.was_stalled(now) {
+        if matches!(self.stage, Stage::Running) && self.was_stalled(now) {
             // A poll would also consume the wake-ups of parts that this turn has already served.
             self.network.on_ready(Source::Udp.token(), true, false);
             self.catch_up(now);

@@ -19,6 +19,7 @@ use crate::driver::options::{Options, StartError};
 use crate::driver::own_address::{Origin, OwnAddress, Watch};
 use crate::driver::parts::{Parts, Setup, Startup};
 use crate::driver::program::Program;
+use crate::driver::shutdown::NodeStop;
 use crate::driver::stage::{STARTING, Stage};
 use crate::driver::{Driver, ENTROPY_INTERVAL};
 #[cfg(feature = "record")]
@@ -113,6 +114,7 @@ impl<P: Parts> Driver<P> {
             outputs: Vec::new(),
             batch: Vec::new(),
             is_performing: false,
+            is_reading: false,
             buffer: vec![0; BUFFER_BYTES].into(),
             entropy_at: now + ENTROPY_INTERVAL,
             suspended: clock.suspended(now),
@@ -120,7 +122,7 @@ impl<P: Parts> Driver<P> {
             own_address: watch.map(|watch| OwnAddress::new(watch, hints, now, Arc::clone(&waker))),
             program: Program::new(Backend::Thread(waker), options.feeds),
             stage: Stage::Starting,
-            drain_until: None,
+            node_stop: NodeStop::NotAsked,
             stop_limit: None,
             wipe_at: Time::ZERO,
             needs_housekeeping: true,

@@ -136,7 +136,7 @@ fn a_waiting_datagram_precedes_a_command_after_a_stall_within_a_turn() {
     let peer = UdpSocket::bind("127.0.0.1:0").expect("binds");
     peer.send_to(b"junk", agent.gossip_addr()).expect("sends");
     settle();
-    wait_until(|| agent.node.was_stalled(agent.now()));
+    wait_until(|| agent.was_stalled(agent.now()));
 
     agent.command(Asker::Nobody, join());
     agent.network.on_ready(Source::Udp.token(), true, false);

@@ -2,7 +2,7 @@
 //!
 //! A datagram that finds the socket full waits in a bounded queue. The core must not blame the peer
 //! for that delay, so it gets `Stalled` when the first datagram of an activity has to wait, and
-//! `Resumed` when the last one is sent (ARCHITECTURE.md: the contract, 5).
+//! `Resumed` when the last one is sent.
 //!
 //! There are two queues, one per [`Lane`], so that events and queries cannot hold up probes. Within
 //! a lane, datagrams leave in order. An `Activity` is the core's label for the purpose of a

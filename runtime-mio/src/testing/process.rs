@@ -6,13 +6,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::mem;
 use std::path::PathBuf;
 
 use villein_core::internal::escape::{Breaks, LogText};
 use villein_core::internal::log::WithReason;
 use villein_core::{
-    Backlog, Command, Event, Input, Level, Log, Node, Output, Persist, Reply, RequestId, Stimulus,
+    Command, Event, Input, Level, Log, Node, Output, Persist, Reply, Report, RequestId, Stimulus,
     Time,
 };
 
@@ -23,7 +22,6 @@ use crate::driver::controls::Control;
 use crate::driver::outputs::failure_reason;
 use crate::driver::program::{Action, Program};
 use crate::driver::stage::{LeaveDeadline, STARTING, STOPPED, STOPS_WITHOUT_LEAVE};
-use crate::limits::INPUTS_PER_TURN;
 use crate::testing::hosts::HostId;
 use crate::testing::network::{Arrival, Network};
 use crate::testing::timeline::Timeline;
@@ -61,8 +59,6 @@ pub(super) struct Process {
     stage: Stage,
     /// Exists while the process is paused.
     backlog: Option<Waiting>,
-    /// The time of the node's last input.
-    last_input_at: Time,
     /// When [`Self::poll`] is due.
     pub(super) deadline: Time,
     _feeds: EndFeeds,
@@ -93,7 +89,6 @@ impl Process {
             log: None,
             stage: Stage::Running,
             backlog: None,
-            last_input_at: Time::ZERO,
             deadline: Time::MAX,
             _feeds: feeds,
         }
@@ -101,7 +96,7 @@ impl Process {
 
     pub(super) fn start(&mut self, env: &mut Env) {
         self.log(env, Level::Info, STARTING);
-        self.feed(env, env.now, Stimulus::Tick);
+        self.feed(env, Stimulus::Tick);
     }
 
     pub(super) const fn has_ended(&self) -> bool {
@@ -114,45 +109,24 @@ impl Process {
 
     pub(super) fn resume(&mut self, env: &mut Env) {
         let arrivals = self.backlog.take().unwrap_or_default().arrivals;
-        if self.node.was_stalled(env.now) {
-            self.catch_up(env, &arrivals);
-        } else {
-            // Waiting acks count before their probes time out.
-            let (first_turn, rest) = arrivals.split_at(arrivals.len().min(INPUTS_PER_TURN));
-            for arrival in first_turn {
-                self.feed(env, self.node.before_timers(env.now), arrival.stimulus());
-            }
-            for arrival in rest {
-                self.feed(env, env.now, arrival.stimulus());
-            }
+        for arrival in arrivals {
+            self.feed(env, arrival.stimulus());
         }
+        self.fire_timers(env);
         while !self.has_ended() && self.take_control(env) {}
     }
 
-    /// Passes in what has waited during a stall, and fires the due timers, as the real driver does.
-    fn catch_up(&mut self, env: &mut Env, arrivals: &[Arrival]) {
-        let mut backlog = Backlog::default();
-        let mut later = Vec::new();
-        for stimulus in arrivals.iter().map(Arrival::stimulus) {
-            let at = self.node.before_timers(env.now);
-            let Some(postponed) = backlog.postpone(&self.node, &stimulus) else {
-                self.feed(env, at, stimulus);
-                continue;
-            };
-            later.push(stimulus);
-            if let Some(answers) = postponed.answers {
-                self.feed(env, at, Stimulus::Report(answers));
-            }
-        }
-        self.feed(env, env.now, Stimulus::Tick);
-        for stimulus in later {
-            self.feed(env, env.now, stimulus);
+    fn fire_timers(&mut self, env: &mut Env) {
+        if self.node_deadline() <= env.now && !self.has_ended() {
+            self.feed(env, Stimulus::Tick);
         }
     }
 
     pub(super) fn receive(&mut self, env: &mut Env, arrival: Arrival) {
         let Some(backlog) = &mut self.backlog else {
-            return self.feed(env, env.now, arrival.stimulus());
+            // An arrival at the very time of a deadline is not one that has waited.
+            self.fire_timers(env);
+            return self.feed(env, arrival.stimulus());
         };
         if let Arrival::Datagram(_, bytes) = &arrival {
             if backlog.bytes + bytes.len() > BACKLOG_BYTES_MAX {
@@ -193,9 +167,7 @@ impl Process {
             self.deadline = Time::MAX;
             return;
         }
-        if self.node_deadline() <= env.now && !self.has_ended() {
-            self.feed(env, env.now, Stimulus::Tick);
-        }
+        self.fire_timers(env);
         env.has_program_output |= self.program.observe(&self.node, env.now);
         self.deadline = self.node_deadline().min(self.program.deadline());
         if let Stage::Leaving(deadline) = &mut self.stage {
@@ -204,6 +176,7 @@ impl Process {
             if has_timed_out {
                 self.log(env, Level::Warn, STOPS_WITHOUT_LEAVE);
                 self.command(env, OWN, Command::Stop);
+                self.feed(env, Stimulus::Report(Report::Hurry));
                 self.stage = Stage::Stopped;
             }
         }
@@ -234,32 +207,18 @@ impl Process {
     }
 
     fn command(&mut self, env: &mut Env, id: RequestId, command: Command) {
-        self.feed(env, env.now, Stimulus::Command { id, command });
+        self.feed(env, Stimulus::Command { id, command });
     }
 
-    fn feed(&mut self, env: &mut Env, at: Time, stimulus: Stimulus<'_>) {
-        self.last_input_at = self.last_input_at.max(at);
+    /// Passes in an input, and then the answers to its outputs.
+    fn feed(&mut self, env: &mut Env, stimulus: Stimulus<'_>) {
         self.program.count_input(&stimulus);
-        let outputs = self.node.handle(Input {
-            at: self.last_input_at,
-            stimulus,
-        });
-        self.perform_all(env, outputs);
-    }
-
-    fn perform_all(&mut self, env: &mut Env, mut outputs: Vec<Output>) {
-        let mut answers = VecDeque::new();
-        loop {
-            for output in mem::take(&mut outputs) {
-                answers.extend(self.perform(env, output));
+        let mut inputs = VecDeque::from([stimulus]);
+        while let Some(stimulus) = inputs.pop_front() {
+            let at = env.now;
+            for output in self.node.handle(Input { at, stimulus }) {
+                inputs.extend(self.perform(env, output));
             }
-            let Some(stimulus) = answers.pop_front() else {
-                break;
-            };
-            outputs = self.node.handle(Input {
-                at: self.last_input_at,
-                stimulus,
-            });
         }
     }
 

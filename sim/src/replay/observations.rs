@@ -13,8 +13,8 @@ use std::time::Duration;
 use villein_core::diagnosis::Reason;
 use villein_core::error::WireError;
 use villein_core::{
-    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Stimulus,
-    StreamAction, StreamError, StreamEvent, StreamId, Time,
+    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Status,
+    Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time,
 };
 use villein_page::Belief;
 
@@ -117,11 +117,7 @@ pub(super) struct Observations {
     beliefs: BTreeMap<Name, MemberState>,
     health: u8,
     next_scan: Time,
-    /// Time of the last input that was not backdated to just before a deadline (see
-    /// [`Self::find_pause`]).
-    punctual: Option<Time>,
-    /// The deadline before which later inputs were backdated, if any were.
-    overdue: Option<Time>,
+    last_input: Option<Time>,
     sniffer: Sniffer,
 }
 
@@ -141,8 +137,7 @@ impl Observations {
             beliefs: BTreeMap::new(),
             health: 0,
             next_scan: Time::ZERO,
-            punctual: None,
-            overdue: None,
+            last_input: None,
             sniffer: Sniffer::new(),
         }
     }
@@ -150,7 +145,7 @@ impl Observations {
     /// Observes an input before the node handles it.
     pub(super) fn input(&mut self, node: &Node, input: &Input<'_>) {
         let at = input.at;
-        if self.punctual.is_none() {
+        if self.last_input.is_none() {
             self.scan(node, at);
         }
         self.find_pause(at, node.next_deadline());
@@ -174,6 +169,11 @@ impl Observations {
                 self.read.push(Read { at, from, hash });
             }
             Stimulus::Stream { id, event } => self.on_stream(*id, event),
+            // A stop also follows each leave.
+            Stimulus::Command {
+                command: Command::Stop,
+                ..
+            } if node.status(&node.config().name) == Status::Left => {}
             Stimulus::Command { command, .. } => {
                 if let Command::Join { .. }
                 | Command::Leave
@@ -226,44 +226,12 @@ impl Observations {
     }
 
     /// Detects that a pause of the process has ended, because an input comes long after a deadline.
-    ///
-    /// Packets that waited during the pause are recorded with a time just before that deadline
-    /// (ARCHITECTURE.md: the contract, 2). They were really read at the end of the pause, so their
-    /// observations are moved there. For example, with a deadline at 10.2 s:
-    ///
-    /// ```text
-    /// 10.0 s           the last input before the pause
-    /// 10.2 s - 1 ns    three packets, backdated
-    /// 15.0 s           the tick: the pause was 10.0..15.0, and the packets move to 15.0
-    /// ```
     fn find_pause(&mut self, at: Time, due: Option<Time>) {
-        let before = *self.punctual.get_or_insert(at);
-        let is_backdated = due == Some(at.next());
-        if is_backdated {
-            self.overdue = self.overdue.or(due);
-            return;
-        }
-        // Recorded times never decrease, so an input that is backdated to an earlier time has that of
-        // the last one. It does not end a pause.
-        if at == before {
-            return;
-        }
-        let due = self.overdue.take().or(due).unwrap_or(at);
-        if at.since(due) >= PAUSE_MIN {
+        let before = self.last_input.replace(at).unwrap_or(at);
+        // The deadline stays overdue while the packets that have waited are read.
+        if due.is_some_and(|due| at.since(due.max(before)) >= PAUSE_MIN) {
             self.pauses.push(before..at);
-            let times: [&mut dyn Iterator<Item = &mut Time>; 4] = [
-                &mut self.sent.iter_mut().rev().map(|sent| &mut sent.at),
-                &mut self.read.iter_mut().rev().map(|read| &mut read.at),
-                &mut self.dials.iter_mut().rev().map(|dial| &mut dial.at),
-                &mut self.rest.iter_mut().rev().map(|(at, _)| at),
-            ];
-            for times in times {
-                for time in times.take_while(|time| **time > before) {
-                    *time = at;
-                }
-            }
         }
-        self.punctual = Some(at);
     }
 
     fn on_sent(&mut self, node: &Node, at: Time, addr: SocketAddr, bytes: &[u8]) {

@@ -11,7 +11,9 @@ use std::mem;
 use std::time::Duration;
 
 use villein_core::run::{RunId, RunOffer, RunResult, RunStatus, RunStep};
-use villein_core::{Command, Contact, Event, EventId, QueryEvent, QueryKey, Report, UserEvent};
+use villein_core::{
+    Command, Contact, Event, EventId, QueryEvent, QueryKey, Report, Stimulus, UserEvent,
+};
 
 use crate::scenario::HostId;
 use crate::world::hosts::{Inbound, Job, Waiting};
@@ -23,7 +25,7 @@ impl World<'_> {
     pub(super) fn on_node_event(&mut self, host: HostId, event: Event) {
         self.observe(|observer, world| observer.on_event(world, host, &event));
         match event {
-            Event::Shutdown(reason) => self.on_shutdown(host, reason.into()),
+            Event::Shutdown(_) => self.on_shutdown(host),
             Event::Contact(Contact::CutOff) => self.on_cut_off(host),
             Event::Contact(_)
             | Event::Missed(_)
@@ -253,8 +255,7 @@ impl World<'_> {
 
     /// Passes a report to a node ahead of its backlog, and without firing a timer.
     pub(super) fn report_now(&mut self, host: HostId, report: Report) {
-        let state = &self.hosts[host];
-        let at = state.before_timers(state.local(self.now()));
-        Inbound::from_driver(report).with(|stimulus| self.input(host, at, stimulus));
+        let at = self.hosts[host].local(self.now());
+        self.input(host, at, Stimulus::Report(report));
     }
 }

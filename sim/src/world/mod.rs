@@ -52,7 +52,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::{Node, Output, Stimulus, Time};
+use villein_core::internal::limits::STALL_MIN;
+use villein_core::{Output, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
@@ -63,7 +64,7 @@ use crate::results::timeline::EntrySink;
 use crate::results::usage::UplinkUsage;
 use crate::scenario::{HostId, Miss, Scenario, Verb, Warning};
 use crate::units::SECOND;
-use crate::world::hosts::{Host, Hosts, Inbound, LaterInputs};
+use crate::world::hosts::{Host, Hosts, Inbound};
 use crate::world::inquiries::Inquiries;
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
@@ -89,9 +90,6 @@ const TURN_INPUTS_MAX: usize = 64;
 
 /// Interval at which the world tests whether something that is waited for has happened.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// After a stall of this length, what starts a timeout follows the due timers, as in the agent.
-const STALL_MIN: Duration = Duration::from_millis(100);
 
 /// A busy second repeats its tick after this many events, so that the play can be cancelled.
 const EVENTS_PER_TICK: u64 = 256;
@@ -452,12 +450,11 @@ impl<'a> World<'a> {
         if let Some(input) = self.hosts.accept(host, input, &mut self.schedule) {
             let jitter = self.hosts.timing().duration_below(hosts::INPUT_JITTER);
             let at = self.hosts[host].local(self.now()) + jitter;
-            input.with(|stimulus| self.input(host, at, stimulus));
+            input.with(|stimulus| self.input_after_timers(host, at, stimulus));
         }
     }
 
-    /// Lets a process read its backlog before time advances for it (ARCHITECTURE.md: the contract,
-    /// 2).
+    /// Lets a process read its backlog before its timers fire.
     fn drain(&mut self, host: HostId) {
         if self.hosts[host].is_slow() {
             return self.work(host);
@@ -471,10 +468,10 @@ impl<'a> World<'a> {
             if !state.runs() || self.observer.violation().is_some() {
                 return;
             }
-            let Some((at, input)) = state.read(now) else {
+            let Some(input) = state.read(now) else {
                 break;
             };
-            input.with(|stimulus| self.input(host, at, stimulus));
+            input.with(|stimulus| self.input(host, now, stimulus));
         }
         if self.hosts[host].drains_on() {
             self.schedule.push_for(host, TURN_TIME, ProcessEvent::Drain);
@@ -482,16 +479,14 @@ impl<'a> World<'a> {
         self.input(host, now, Stimulus::Tick);
     }
 
-    /// Fires the timers that have expired in a stall, after the inputs that must precede them.
+    /// Reads the whole backlog after a stall, as in `runtime-mio/src/driver/stall.rs`, and fires the timers.
     fn catch_up(&mut self, host: HostId, now: Time) {
         let state = &self.hosts[host];
-        if let Some(deadline) = state.core().and_then(Node::next_deadline)
-            && now.since(deadline) >= STALL_MIN
-            && state.runs()
-        {
-            let mut postponed = LaterInputs::default();
-            while let Some((at, input)) = self.hosts[host].read_before_timers(now, &mut postponed) {
-                input.with(|stimulus| self.input(host, at, stimulus));
+        if state.runs() && state.lateness(now).is_some_and(|it| it >= STALL_MIN) {
+            while self.hosts[host].lateness(now).is_some()
+                && let Some(input) = self.hosts[host].read(now)
+            {
+                input.with(|stimulus| self.input(host, now, stimulus));
             }
             self.input(host, now, Stimulus::Tick);
         }
@@ -505,9 +500,9 @@ impl<'a> World<'a> {
         }
         let now = state.local(self.schedule.now());
         if state.reads_next(TURN_INPUTS_MAX)
-            && let Some((at, input)) = state.read(now)
+            && let Some(input) = state.read(now)
         {
-            input.with(|stimulus| self.input(host, at, stimulus));
+            input.with(|stimulus| self.input(host, now, stimulus));
         } else {
             self.input(host, now, Stimulus::Tick);
         }
@@ -520,6 +515,14 @@ impl<'a> World<'a> {
     /// Passes an input to a node at the current time.
     fn input_now(&mut self, host: HostId, stimulus: Stimulus<'_>) {
         let at = self.hosts[host].local(self.now());
+        self.input_after_timers(host, at, stimulus);
+    }
+
+    /// Passes in an input that has not waited, so that the timers which are due by then precede it.
+    fn input_after_timers(&mut self, host: HostId, at: Time, stimulus: Stimulus<'_>) {
+        if !fires_timers(&stimulus) && self.hosts[host].lateness(at).is_some() {
+            self.input(host, at, Stimulus::Tick);
+        }
         self.input(host, at, stimulus);
     }
 
@@ -537,11 +540,12 @@ impl<'a> World<'a> {
         self.observer
             .on_input(host, self.schedule.now(), at, &stimulus);
         let mut outputs = std::mem::take(&mut self.outputs);
+        let must_advance = fires_timers(&stimulus);
         let deadline = self.hosts[host].handle(at, stimulus, &mut outputs);
-        self.on_outputs(host, at, deadline, outputs);
+        self.on_outputs(host, at, deadline.filter(|_| must_advance), outputs);
     }
 
-    /// Performs the outputs of a node whose clock shows `at`.
+    /// Performs the outputs of a node whose clock shows `at`. Its `deadline` must be later.
     fn on_outputs(
         &mut self,
         host: HostId,
@@ -563,4 +567,9 @@ impl<'a> World<'a> {
         self.observe(|observer, world| observer.after_input(world, host));
         self.hosts.plan_wake(host, &mut self.schedule);
     }
+}
+
+/// Returns `true` if a node fires its due timers and applies its postponed inputs before this one.
+const fn fires_timers(stimulus: &Stimulus<'_>) -> bool {
+    matches!(stimulus, Stimulus::Tick | Stimulus::Command { .. })
 }

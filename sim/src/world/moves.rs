@@ -99,7 +99,9 @@ impl World<'_> {
         let deadline = self
             .hosts
             .move_node(host, self.schedule.now(), &mut outputs);
-        self.on_outputs(host, self.hosts[host].last_at(), deadline, outputs);
+        // The inputs that the old node has postponed are due at once.
+        let at = self.hosts[host].last_at();
+        self.on_outputs(host, at, deadline.filter(|&it| it != at), outputs);
         self.observe(|observer, world| observer.begin_recording(world, host));
     }
 

@@ -117,6 +117,7 @@ impl World<'_> {
             Reply::Run(update) => return self.on_run_update(host, id, update),
             Reply::Pinged(answered) => return self.on_pinged(host, id, &answered),
             Reply::ReleasesFound => return self.on_releases_found(host, id),
+            Reply::Stopping => self.on_stopped(host),
             _ => self.on_rotation_reply(host, id, &reply),
         }
         if reply == Reply::Rejoined {

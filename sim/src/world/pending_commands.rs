@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use villein_core::internal::limits::STREAM_TIMEOUTS_MAX;
+use villein_core::internal::limits::{EVENTS_AWAIT_JOIN_MAX, STOP_DRAIN_MAX, STREAM_TIMEOUTS_MAX};
 use villein_core::internal::scale::ceil_log10;
 use villein_core::internal::time::scaled;
 use villein_core::{Command, MemberView, Question, Reply, RequestId, Status, Time};
@@ -58,8 +58,8 @@ struct Pending<'a> {
     text: String,
     /// The text for a snapshot, if the usual one is cut off.
     whole_text: Option<String>,
-    /// `true` for a leave or a stop.
-    is_ending: bool,
+    is_leave: bool,
+    is_stop: bool,
     is_join: bool,
     then: AfterReply,
     given_at: Time,
@@ -122,7 +122,8 @@ impl<'a> PendingCommands<'a> {
         let pending = Pending {
             whole_text,
             text: invocation.text.clone(),
-            is_ending: matches!(invocation.command, Command::Leave | Command::Stop),
+            is_leave: invocation.command == Command::Leave,
+            is_stop: invocation.command == Command::Stop,
             is_join: matches!(invocation.command, Command::Join { .. }),
             then: invocation.then,
             given_at: now,
@@ -204,7 +205,12 @@ impl<'a> PendingCommands<'a> {
     pub(super) fn is_ending(&self, host: HostId) -> bool {
         self.pending
             .range(of_host(host))
-            .any(|(_, it)| it.is_ending)
+            .any(|(_, it)| it.is_leave || it.is_stop)
+    }
+
+    /// Returns `true` if a process was told to leave, and has not replied yet.
+    pub(super) fn is_leaving(&self, host: HostId) -> bool {
+        self.pending.range(of_host(host)).any(|(_, it)| it.is_leave)
     }
 
     /// Returns `true` if every command has its reply.
@@ -259,7 +265,7 @@ impl<'a> PendingCommands<'a> {
             | Command::SetTags { .. }
             | Command::ReplaceTags(_) => broadcast,
             Command::UserEvent { .. } | Command::Respond { .. } => Duration::ZERO,
-            Command::Stop => super::shutdown::EVENTS_WAIT_MAX,
+            Command::Stop => EVENTS_AWAIT_JOIN_MAX + STOP_DRAIN_MAX,
             Command::Run(_) | Command::Ping(_) | Command::FindReleases(_) => {
                 unreachable!("`runs.rs` and `inquiries.rs` follow these commands")
             }

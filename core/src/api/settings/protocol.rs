@@ -62,13 +62,15 @@ macro_rules! tunables {
 }
 
 tunables! {
-    /// Settings of failure detection and gossip (protocol.md 1.2).
+    /// Settings of failure detection and gossip.
+    // See protocol.md 1.2.
     SwimConfig = |swim, _| swim;
     rows {
         /// Time between probes.
         probe_interval: Duration = [secs(1), secs(5), secs(1)], Positive, in gossip;
         /// Time to wait for an ack before probing indirectly.
-        /// Must be shorter than `probe_interval`. At most half of it is recommended (U-02).
+        /// Must be shorter than `probe_interval`. At most half of it is recommended.
+        // See U-02.
         probe_timeout: Duration = [millis(500), secs(3), millis(200)], Positive, in gossip;
         /// Number of members asked to probe indirectly.
         indirect_checks: u32 = [3, 3, 1], Within(0, 64), in gossip;
@@ -102,7 +104,7 @@ tunables! {
         /// Whether a ping over TCP is sent in parallel with the indirect probes.
         stream_ping: bool = [true], Any;
         /// Time during which the last incarnation of a forgotten member is remembered.
-        /// See U-05.
+        // See U-05.
         tombstone: Duration = [DAY], Any, only villein;
         /// Maximum bytes that this node packs into a datagram.
         /// With the default, a longer message is gossiped alone in up to 1,400 bytes, as in Serf.
@@ -116,7 +118,8 @@ tunables! {
 }
 
 tunables! {
-    /// Options of the Lifeguard extensions, as varied in its experiments (protocol.md 4.6).
+    /// Options of the Lifeguard extensions, as varied in its experiments.
+    // See protocol.md 4.6.
     Lifeguard = |swim, _| swim.lifeguard;
     rows {
         /// Whether the local health score scales the probe interval. If not, the score stays at 0.
@@ -132,22 +135,25 @@ tunables! {
         /// Whether a ping to a suspect also contains the suspicion, so that it can refute it.
         buddy: bool = [true], Any, only villein;
         /// Whether a suspicion received in a push/pull counts as a separate confirmation.
-        /// It does in upstream (U-06).
+        /// It does in upstream.
+        // See U-06.
         hearsay_confirms: bool = [false], Any, only villein;
         /// Whether suspicions of one member by different accusers are queued separately.
-        /// See U-11.
+        // See U-11.
         confirmation_copies: bool = [true], Any, only villein;
         /// Whether a member is pinged before it is marked as dead, and before its name moves.
         ask_first: bool = [true], Any, only villein;
     }
     other(profile) {
-        /// When relays send nacks, and whether late ones are expected (U-01).
+        /// When relays send nacks, and whether late ones are expected.
+        // See U-01.
         nacks: NackTiming = NackTiming::Fitted { permille: 800 };
     }
 }
 
 tunables! {
-    /// Settings of Serf (protocol.md 2.15).
+    /// Settings of Serf.
+    // See protocol.md 2.15.
     SerfConfig = |_, serf| serf;
     rows {
         /// Maximum time to announce a leave or changed tags.

@@ -53,6 +53,7 @@ impl Node {
             queues,
             swim: old_swim,
             serf,
+            backlog,
             // The checkpoint has these, and the members of the table.
             config: _,
             keyring: _,
@@ -77,6 +78,7 @@ impl Node {
         // Queued gossip is dropped, but the ids of the writes must stay unique.
         node.queues.persists = queues.persists;
         node.evidence.clone_from(evidence);
+        node.backlog = backlog.after_move(at);
         crate::serf::persistence::stable::take_over(&mut node.serf, &node.table, serf, table);
         node.step(at, out, |node, out| {
             node.with(out, |ctx, swim, serf| {

@@ -12,7 +12,7 @@ impl Serf {
     pub(crate) fn on_report(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, report: Report) {
         let mut delivery = self.delivery();
         match report {
-            Report::Hurry => self.hurry_leave(ctx, swim),
+            Report::Hurry => self.hurry(ctx, swim),
             Report::AskReleases(mut names) => {
                 names.truncate(limits::RELEASES_ASKED_MAX);
                 self.releases
@@ -22,18 +22,12 @@ impl Serf {
             Report::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
             Report::SendError(to, error) => ctx.evidence.explain_send_error(to.into(), error),
             Report::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
-            // The node handles this one itself, like any datagram.
-            Report::TakeAnswers(..) => (),
 
             Report::PauseEvents => self.events.pause(ctx.now),
             Report::ResumeEvents => self.events.resume(),
             Report::EventsHandled(ids) => self.events.on_handled(ctx, &ids),
             Report::EventReady(id) => self.events.on_ready(id),
             Report::EventDropped(ltime, loss) => self.events.on_dropped(ltime, loss),
-            Report::DrainEvents => {
-                self.direct.is_draining = true;
-                self.events.hurry(ctx, &mut self.direct);
-            }
             Report::Exiting => {
                 self.events.record_unhandled(ctx);
                 // The process ends before the next retry of a snapshot that could not be written.

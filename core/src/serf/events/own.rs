@@ -107,6 +107,10 @@ impl OwnEvents {
         self.unconfirmed.is_empty()
     }
 
+    pub(super) fn unconfirmed(&self) -> usize {
+        self.unconfirmed.len()
+    }
+
     /// Removes the unconfirmed events in `range`, and returns them.
     fn take(&mut self, range: Range<LamportTime>) -> Vec<LamportTime> {
         let range = range.start..range.end.max(range.start);

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `status.rs` (start here), `coalesce.rs` | The status of each member, and member events |
 //! | `leave.rs` | The commands leave, rejoin and force-leave |
+//! | `ending.rs` | What a leave or a stop waits for |
 //! | `merge.rs` | Repairs lost intents in a push/pull |
 //! | `prune.rs`, `reap.rs` | Forget members, on request or after a timeout |
 //! | `inherit.rs`, `declared.rs` | Failed members after a start, and a member's own failure |
@@ -12,6 +13,8 @@
 //! Probes and suspicions belong to the layer below, in `swim/`.
 
 // Each module imports only from those that follow it. A test checks that.
+
+pub(super) mod ending;
 
 pub(super) mod leave;
 

@@ -91,6 +91,7 @@ pub(crate) fn take_over(serf: &mut Serf, table: &Table, old: &Serf, old_table: &
         snapshot: _,
         // These belong to commands and messages that the move ends.
         leave: _,
+        ending: _,
         waits: _,
         tags: _,
         direct: _,

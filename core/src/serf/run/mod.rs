@@ -30,8 +30,8 @@
 //! the handshake with each. `give_up.rs` decides how long to wait for a member, and `restart.rs`
 //! detects its restart. `member.rs` is the other side.
 //!
-//! The core has no queue of handlers. It tells the driver with a `Note` when to queue, start or drop
-//! a run, and gets a `Request` back. Handlers can outlive their agent, so the next driver adopts
+//! The core has no queue of handlers. It tells the driver with an `Output::Run` when to queue, start or drop
+//! a run, and gets a `Report` back. Handlers can outlive their agent, so the next driver adopts
 //! them, and tells its node what it has inherited. docs/operators/run.md is the manual.
 
 mod asker;

@@ -15,7 +15,7 @@
 //!                                   <-- pings, acks -->      for MEASURING
 //!       --- Ask(call) ----->
 //!       <-- Report ---------        with the results for each link
-//! `diagnosis/` turns the reports into findings
+//! `findings/` turns the reports into findings
 //! ```
 //!
 //! Invariants:

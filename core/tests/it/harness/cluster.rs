@@ -313,6 +313,12 @@ impl Cluster {
     }
 
     pub(crate) fn give(&mut self, number: usize, stimulus: Stimulus<'_>) {
+        if self.nodes[number]
+            .as_ref()
+            .is_some_and(|it| needs_tick(it, self.now, &stimulus))
+        {
+            self.give(number, Stimulus::Tick);
+        }
         let Some(node) = self.nodes[number].as_mut() else {
             return;
         };

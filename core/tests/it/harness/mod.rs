@@ -96,6 +96,12 @@ impl Checks {
     }
 }
 
+/// Returns `true` if timers are due before an input that has not waited.
+fn needs_tick(node: &Node, now: Time, stimulus: &Stimulus<'_>) -> bool {
+    !matches!(stimulus, Stimulus::Tick | Stimulus::Command { .. })
+        && node.next_deadline().is_some_and(|at| at <= now)
+}
+
 /// Formats an event as one line.
 pub(crate) fn show(event: &Event) -> String {
     match event {

@@ -81,8 +81,16 @@ impl SingleNode {
         }
     }
 
-    /// Delivers one stimulus, collects the outputs and checks the node's invariants.
+    /// Delivers one stimulus after the due timers.
     pub(crate) fn give(&mut self, stimulus: Stimulus<'_>) {
+        if needs_tick(&self.node, self.now, &stimulus) {
+            self.give_waiting(Stimulus::Tick);
+        }
+        self.give_waiting(stimulus);
+    }
+
+    /// Delivers one stimulus that may have waited, collects the outputs and checks the node's invariants.
+    pub(crate) fn give_waiting(&mut self, stimulus: Stimulus<'_>) {
         self.node.handle_into(
             Input {
                 at: self.now,

@@ -1,13 +1,8 @@
 //! The order and the times of the datagrams that have waited during a stall.
 
-use std::time::Duration;
+use villein_core::internal::wire::Mark;
 
-use villein_core::diagnosis::SwimState;
-use villein_core::internal::types::SeqNo;
-use villein_core::internal::wire::{Ack, Mark, Message};
-use villein_core::{Backlog, Command, Event, Output, Reply, Stimulus};
-
-use crate::harness::{SingleNode, addr, event, packet, query, query_message, unpack};
+use crate::*;
 
 const STALL: Duration = Duration::from_secs(60);
 
@@ -28,30 +23,18 @@ fn probing() -> (SingleNode, Message) {
     }
 }
 
+fn hear_late(single: &mut SingleNode, messages: &[Message]) {
+    let (from, bytes) = (addr(1), &packet(messages));
+    single.give_waiting(Stimulus::Datagram { from, bytes });
+}
+
 /// Passes in the packets that have arrived during a stall, as a driver must.
 fn resume(single: &mut SingleNode, packets: &[Vec<Message>]) {
-    let now = single.now + STALL;
-    assert!(single.node.was_stalled(now) && !single.node.was_stalled(single.now));
-    let mut backlog = Backlog::default();
-    let mut later = Vec::new();
-    for messages in packets {
-        single.now = single.node.before_timers(now);
-        let (from, bytes) = (addr(1), &packet(messages));
-        let stimulus = Stimulus::Datagram { from, bytes };
-        let Some(postponed) = backlog.postpone(&single.node, &stimulus) else {
-            single.give(stimulus);
-            continue;
-        };
-        later.push(messages);
-        if let Some(answers) = postponed.answers {
-            single.report(answers);
-        }
-    }
-    single.now = now;
+    single.now = single.now + STALL;
+    packets
+        .iter()
+        .for_each(|messages| hear_late(single, messages));
     single.give(Stimulus::Tick);
-    for messages in later {
-        single.hear(1, messages);
-    }
 }
 
 fn events(single: &SingleNode) -> impl Iterator<Item = &Event> {
@@ -114,4 +97,63 @@ fn the_direct_mark_has_the_bytes_of_a_nack() {
         unpack(&packet(&[nack, event(1, "stop")])),
         [event(1, "stop")]
     );
+}
+
+#[test]
+fn a_postponed_query_keeps_the_deadline_due_and_survives_a_checkpoint_and_a_move() {
+    let (mut single, _) = probing();
+    single.now = single.now + STALL;
+    hear_late(&mut single, &[query_message(query(1, 1, "load"))]);
+    assert_eq!(single.events(), [""; 0]);
+    let restored = Node::restore(&single.node.checkpoint(), &[9; 32]).unwrap();
+    let moved = single
+        .node
+        .moved(single.now, addr(9).into(), &[9; 32], &mut Vec::new());
+    for node in [restored, moved.unwrap()] {
+        assert!(node.next_deadline().is_some_and(|at| at <= single.now));
+        let mut copy = SingleNode::running(node, single.now);
+        copy.give(Stimulus::Tick);
+        assert!(copy.events().contains(&"query 1 load".to_owned()));
+        assert!(copy.node.next_deadline().is_some_and(|at| at > single.now));
+    }
+}
+
+#[test]
+fn a_command_follows_the_postponed_inputs() {
+    let (mut single, ack) = probing();
+    single.now = single.now + STALL;
+    hear_late(&mut single, &[query_message(query(1, 1, "load"))]);
+    hear_late(&mut single, &[ack, event(1, "theirs")]);
+    single.command(send_event("ours", b""));
+    assert_eq!(
+        single.events(),
+        ["query 1 load", "user 1 theirs ", "user 2 ours "]
+    );
+}
+
+#[test]
+fn the_postponed_inputs_are_bounded_even_without_a_tick() {
+    let (mut single, _) = probing();
+    single.now = single.now + STALL;
+    let messages = [query_message(query(1, 1, &"x".repeat(1_000)))];
+    for _ in 0..=limits::POSTPONED_BYTES_MAX / packet(&messages).len() {
+        hear_late(&mut single, &messages);
+    }
+    assert!(
+        single
+            .node
+            .next_deadline()
+            .is_some_and(|at| at > single.now)
+    );
+}
+
+#[test]
+fn junk_is_not_postponed() {
+    let (mut single, _) = probing();
+    single.now = single.now + STALL;
+    hear_late(&mut single, &[query_message(query(1, 1, "load"))]);
+    let (from, bytes) = (addr(1), &[0xff; 20]);
+    single.give_waiting(Stimulus::Datagram { from, bytes });
+    assert_eq!(single.node.stats().rejected, 1);
+    assert!(single.node.unusable().is_some());
 }

@@ -22,10 +22,10 @@ fn script(mut node: Node) -> Vec<Vec<Output>> {
             from: addr(number),
             bytes: &packet(&[message]),
         };
-        outputs.push(node.handle(Input {
-            at: Time::ZERO + step * 137 * MILLISECOND,
-            stimulus,
-        }));
+        let at = Time::ZERO + step * 137 * MILLISECOND;
+        for stimulus in [stimulus, Stimulus::Tick] {
+            outputs.push(node.handle(Input { at, stimulus }));
+        }
     }
     outputs
 }

@@ -3,6 +3,7 @@
 mod backlog;
 mod cluster;
 mod contract;
+mod duties;
 mod moves;
 mod record;
 pub(super) mod upgrade;

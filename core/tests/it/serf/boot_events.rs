@@ -89,9 +89,10 @@ fn a_dead_join_target_holds_an_event_for_only_a_second() {
 }
 
 #[test]
-fn a_leave_sends_a_waiting_event_to_the_members_met_so_far() {
+fn a_hurried_leave_sends_a_waiting_event_to_the_members_met_so_far() {
     let mut cluster = joined_beside_a_dead_target();
     cluster.command(2, Command::Leave);
+    cluster.report(2, Report::Hurry);
     cluster.run(100 * MILLISECOND);
     assert_eq!(cluster.node(0).event_time(), LamportTime(2));
 }
@@ -115,15 +116,55 @@ fn an_event_does_not_wait_without_a_target() {
 }
 
 #[test]
-fn a_leave_or_a_stop_sends_a_waiting_event_first() {
+fn a_leave_or_a_stop_waits_for_the_join_until_it_is_hurried() {
     for command in [Command::Leave, Command::Stop] {
         let mut single = booted(&["seeds.example"]);
         single.command(command);
+        single.wait(SECOND);
+        assert_eq!(single.replies(), []);
+        single.report(Report::Hurry);
         assert_eq!(single.replies().first(), Some(&Reply::EventSent));
+        assert!(single.has_logged(&Log::EndsBeforeJoin(1)));
     }
-    let mut single = booted(&["seeds.example"]);
-    single.report(Report::DrainEvents);
-    assert_eq!(single.replies(), [Reply::EventSent]);
+}
+
+#[test]
+fn a_leave_or_a_stop_delivers_a_held_event_after_the_join() {
+    for (command, wanted) in [
+        (Command::Leave, Reply::Left),
+        (Command::Stop, Reply::Stopping),
+    ] {
+        let mut cluster = Cluster::joined(2, |_| ());
+        cluster.add(0);
+        cluster.command(2, send_event("done", b""));
+        let id = cluster.command(2, command);
+        assert_eq!(cluster.observed.last_replies.get(&(2, id)), None);
+        cluster.run(10 * SECOND);
+        assert_eq!(cluster.observed.last_replies[&(2, id)], wanted);
+        assert_eq!(cluster.count_events("user 1 done"), 3);
+        assert!(!cluster.observed.has_log(2, &Log::EndsBeforeJoin(1)));
+    }
+}
+
+#[test]
+fn an_end_before_the_join_warns_once_at_any_age() {
+    for age in [0, 4, 7, 3_600] {
+        for commands in [&[Command::Stop][..], &[Command::Leave, Command::Stop]] {
+            let mut single = SingleNode::unstarted(|config| {
+                config.serf.retry_join = retry_join(&["10.9.9.9"], 30 * SECOND, 0);
+            });
+            single.wait(age * SECOND);
+            single.command(send_event("alarm", b""));
+            for command in commands {
+                single.command(command.clone());
+                single.wait(10 * SECOND);
+            }
+            let mut logs = single.logs();
+            logs.retain(|it| matches!(it, Log::EndsBeforeJoin(_)));
+            assert_eq!(logs, [Log::EndsBeforeJoin(1)], "{age} s");
+            assert_eq!(single.replies().last(), Some(&Reply::Stopping));
+        }
+    }
 }
 
 #[test]
@@ -138,9 +179,11 @@ fn the_first_waiting_events_are_promised_and_sent_at_a_stop_whatever_their_size(
         assert_eq!(is_promised, number < limits::EVENTS_PROMISED_MAX);
     }
     assert_eq!(single.replies(), []);
-    assert!(single.node.is_sending_events());
-    single.report(Report::DrainEvents);
+    assert_eq!(single.node.stats().own_events, OwnEvents::Held);
+    single.command(Command::Stop);
+    single.report(Report::Hurry);
     let mut expected = vec![Reply::EventSent; limits::EVENTS_PROMISED_MAX];
     expected.extend(vec![Reply::Failed(CommandError::LeaveInProgress); 2]);
+    expected.push(Reply::Stopping);
     assert_eq!(single.replies(), expected);
 }

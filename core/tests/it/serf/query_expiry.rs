@@ -40,10 +40,9 @@ fn a_queued_query_expires_during_a_pause() {
     for (pause, count) in [(SECOND, 1), (60 * SECOND, 0)] {
         let mut single = SingleNode::gossiping(|_| ());
         ask_with_timeout(&mut single, SECOND);
-        let resumed = single.now + pause;
-        single.now = single.node.before_timers(resumed);
-        single.hear(1, &[ping(7)]);
-        single.now = resumed;
+        single.now = single.now + pause;
+        let (from, bytes) = (addr(1), &packet(&[ping(7)]));
+        single.give_waiting(Stimulus::Datagram { from, bytes });
         single.give(Stimulus::Tick);
         assert_eq!(sent_queries(&mut single), count);
     }

@@ -372,9 +372,11 @@ fn a_drain_lasts_until_hashicorps_agents_have_the_large_events() {
     request(&mut single, first);
     single.command(send_event("config", &[b'y'; 4_000]));
     assert_eq!(single.dials(), []);
-    single.report(Report::DrainEvents);
+    single.replies();
+    single.command(Command::Stop);
     let second = single.dials()[0].id;
-    assert!(single.node.is_sending_events());
+    assert_eq!(single.replies(), []);
     request(&mut single, second);
-    assert!(!single.node.is_sending_events());
+    single.wait(MILLISECOND);
+    assert_eq!(single.replies(), [Reply::Stopping]);
 }

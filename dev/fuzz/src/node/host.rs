@@ -25,6 +25,7 @@ pub(super) struct Host {
     twin: Option<Node>,
     saved: Saved,
     pub(super) streams: BTreeSet<StreamId>,
+    failed_streams: Vec<StreamId>,
     pub(super) lookups: BTreeSet<ResolveId>,
     pub(super) writes: BTreeSet<PersistId>,
     /// Why the last write has failed. Later ones fail too, until an input says that one has succeeded.
@@ -51,6 +52,7 @@ impl Host {
             twin: None,
             saved,
             streams: BTreeSet::new(),
+            failed_streams: Vec::new(),
             lookups: BTreeSet::new(),
             writes: BTreeSet::new(),
             disk_error: None,
@@ -107,27 +109,35 @@ impl Host {
             Stimulus::Stream {
                 id,
                 event: StreamEvent::Accepted { .. },
-            } => _ = self.streams.insert(*id),
+            } => {
+                self.failed_streams.retain(|it| it != id);
+                self.streams.insert(*id);
+            }
+            Stimulus::Stream {
+                id,
+                event: StreamEvent::Failed(_),
+            } => self.failed_streams.push(*id),
             _ => {}
         }
-        let outputs = self.feed(at, |node| {
+        let outputs = self.feed(|node| {
             node.handle(Input {
                 at,
                 stimulus: stimulus.clone(),
             })
         });
-        // Only now, because timers that were due have fired before the stimulus.
-        if let Stimulus::Stream {
-            id,
-            event: StreamEvent::Failed(_),
-        } = stimulus
-        {
-            self.streams.remove(id);
+        if matches!(stimulus, Stimulus::Tick | Stimulus::Command { .. }) {
+            if let Some(deadline) = self.node.next_deadline() {
+                assert!(deadline > at, "{deadline:?} is due and not fired");
+            }
+            // Only now, because the node may have postponed their failures.
+            for id in mem::take(&mut self.failed_streams) {
+                self.streams.remove(&id);
+            }
         }
         outputs
     }
 
-    fn feed(&mut self, at: Time, input: impl Fn(&mut Node) -> Vec<Output>) -> Vec<Output> {
+    fn feed(&mut self, input: impl Fn(&mut Node) -> Vec<Output>) -> Vec<Output> {
         let node = &mut self.node;
         let incarnation = node.alive().incarnation;
         let outputs = input(node);
@@ -141,9 +151,6 @@ impl Host {
         node.check().expect("the invariants hold");
         assert!(outputs.len() <= OUTPUTS_MAX, "{} outputs", outputs.len());
         assert!(node.alive().incarnation >= incarnation);
-        if let Some(deadline) = node.next_deadline() {
-            assert!(deadline > at, "{deadline:?} is due and not fired");
-        }
         outputs.iter().for_each(|output| self.on_output(output));
         outputs
     }

@@ -26,7 +26,7 @@ use villein_core::diagnosis::Encoding;
 use villein_core::error::WireError;
 use villein_core::internal::wire::seal_stream;
 use villein_core::{
-    Activity, Backlog, Command, Name, PersistError, PersistId, ResolveError, ResolveId, Stimulus,
+    Activity, Command, Name, PersistError, PersistId, ResolveError, ResolveId, Stimulus,
     StreamError, StreamEvent, StreamId,
 };
 
@@ -168,15 +168,6 @@ fn deliver_forged(world: &mut World, to: usize, pick: &mut Pick<'_>) {
         let messages = pick.list(4, forge::message);
         let bytes = world.hosts[to]
             .with_envelope(|envelope| tamper::packet(&messages, encoding, envelope, pick));
-        // As after a stall, a packet with answers and other messages is passed in twice.
-        let stimulus = Stimulus::Datagram {
-            from,
-            bytes: &bytes,
-        };
-        let postponed = Backlog::default().postpone(&world.hosts[to].node, &stimulus);
-        if let Some(answers) = postponed.and_then(|it| it.answers) {
-            world.report(to, answers);
-        }
         Arrival::Datagram(from, bytes)
     };
     world.deliver(to, &arrival);

@@ -141,7 +141,6 @@ pub(super) fn report(host: &Host, pick: &mut Pick<'_>) -> Report {
             ltime(pick),
             pick.one_of(&[Loss::HandlerQueue, Loss::RpcStream]),
         ),
-        14 => Report::DrainEvents,
         15 => Report::RunsWaitFor(sentence(pick)),
         17 => {
             let handlers = match pick.below(3) {

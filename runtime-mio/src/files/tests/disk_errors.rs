@@ -183,11 +183,7 @@ impl Agent {
             while !self.waiting.is_empty() {
                 self.write();
             }
-            let next = self
-                .node
-                .next_deadline()
-                .map(|deadline| deadline)
-                .filter(|at| *at <= end);
+            let next = self.node.next_deadline().filter(|at| *at <= end);
             self.now = next.unwrap_or(end);
             self.give(Stimulus::Tick);
             if next.is_none() && self.waiting.is_empty() {

@@ -22,8 +22,9 @@ const SETTLES: u64 = 70_000;
 /// Adds steps and expectations. Returns the time at which the sender can reach the others.
 type Situation = fn(&mut Draw, &mut ScenarioWriter) -> u64;
 
-const SITUATIONS: [(&str, Situation); 3] = [
+const SITUATIONS: [(&str, Situation); 4] = [
     ("an event before the join", event_before_join),
+    ("an end before the join", end_before_join),
     ("a query during a cut", query_during_cut),
     ("a query before a pause", query_before_pause),
 ];
@@ -64,6 +65,20 @@ fn event_before_join(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
         &event("new"),
     );
     writer.expect("events = { kind = \"user\", payload = \"new\", count = 1 }");
+    returns
+}
+
+/// A job sends an event, and ends while it is still cut off.
+fn end_before_join(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
+    writer.on(1_000, "crash", "n1");
+    let returns = BEGIN + 100 + draw.below(2_500);
+    cut_off(writer, BEGIN, returns);
+    writer.with(BEGIN, "restart", ["n1"], "join = [\"n2\"]");
+    let sends = BEGIN + 1 + draw.below(returns - BEGIN - 2);
+    writer.with(sends, "event", ["n1"], "name = \"done\", coalesce = false");
+    let ends = sends + 1 + draw.below(returns - sends);
+    writer.on(ends, draw.one_of(&["stop", "leave"]), "n1");
+    writer.expect("at = \"n2\"\nevents = { kind = \"user\", name = \"done\", count = 1 }");
     returns
 }
 

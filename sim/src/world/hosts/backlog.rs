@@ -10,9 +10,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::{
-    Activity, Backlog, Node, Output, Report, Stimulus, StreamEvent, StreamId, Time,
-};
+use villein_core::{Activity, Output, Report, Stimulus, StreamEvent, StreamId, Time};
 
 use super::{Host, Hosts};
 use crate::scenario::HostId;
@@ -69,45 +67,16 @@ impl Inbound {
         }
     }
 
+    fn is_command(&self) -> bool {
+        matches!(self, Self::Other(it) if matches!(**it, Stimulus::Command { .. }))
+    }
+
     /// Returns the space that the input takes in the socket buffer, in bytes.
     fn cost(&self) -> usize {
         match self {
             Self::Datagram(_, bytes) => bytes.len() + BUFFER_OVERHEAD,
             Self::Bytes(..) | Self::Other(_) => 0,
         }
-    }
-}
-
-/// The inputs that follow the due timers after a stall, as in `runtime-mio/src/driver/stall.rs`.
-#[derive(Default)]
-pub(crate) struct LaterInputs {
-    datagrams: Vec<Inbound>,
-    others: Vec<Inbound>,
-    backlog: Backlog,
-}
-
-impl LaterInputs {
-    /// Keeps an input that follows the timers. Returns what precedes them: the input or its answers.
-    fn pass(&mut self, node: &Node, input: Inbound) -> Option<Inbound> {
-        let postponed = match input {
-            Inbound::Datagram(from, ref bytes) => self
-                .backlog
-                .postpone(node, &Stimulus::Datagram { from, bytes }),
-            Inbound::Bytes(id, ref bytes) => {
-                let event = StreamEvent::Bytes(bytes);
-                self.backlog.postpone(node, &Stimulus::Stream { id, event })
-            }
-            Inbound::Other(ref stimulus) => self.backlog.postpone(node, stimulus),
-        };
-        let Some(postponed) = postponed else {
-            return Some(input);
-        };
-        if matches!(input, Inbound::Datagram(..)) {
-            self.datagrams.push(input);
-        } else {
-            self.others.push(input);
-        }
-        postponed.answers.map(Inbound::from_driver)
     }
 }
 
@@ -172,10 +141,15 @@ impl Buffers {
         true
     }
 
-    /// Removes and returns the first input of the backlog that no gate holds back.
-    fn pop(&mut self) -> Option<Inbound> {
-        let mut backlog = self.backlog.iter();
-        let index = backlog.position(|input| !self.is_gated(input))?;
+    /// Removes and returns the first input of the backlog that no gate holds back. If `commands_wait`,
+    /// the other inputs precede all commands.
+    fn pop(&mut self, commands_wait: bool) -> Option<Inbound> {
+        let first = |skips_commands: bool| {
+            let mut backlog = self.backlog.iter();
+            backlog
+                .position(|input| !(self.is_gated(input) || (skips_commands && input.is_command())))
+        };
+        let index = first(commands_wait).or_else(|| first(false))?;
         let input = self.backlog.remove(index)?;
         self.backlog_bytes -= input.cost();
         Some(input)
@@ -233,42 +207,17 @@ impl Buffers {
 }
 
 impl Host {
-    /// Removes and returns the first input of the backlog that the process can read, and the time
-    /// at which it does. Villein's agent does not read beyond its next deadline. The timers of
-    /// HashiCorp's run beside its reader, so they fire first.
-    pub(crate) fn read(&mut self, now: Time) -> Option<(Time, Inbound)> {
-        let input = self.process_mut()?.buffers.pop()?;
-        Some((self.before_timers(now), input))
+    /// Removes and returns the next input of the backlog that the process can read at `now`. A command fires
+    /// the due timers, so Villein's agent gives it after the arrivals.
+    pub(crate) fn read(&mut self, now: Time) -> Option<Inbound> {
+        let commands_wait = self.lateness(now).is_some();
+        self.process_mut()?.buffers.pop(commands_wait)
     }
 
-    /// Returns the latest time up to `now` at which an input fires no timer of Villein's core.
-    pub(crate) fn before_timers(&self, now: Time) -> Time {
-        let at = self.core().map_or(now, |node| node.before_timers(now));
-        // Input times must not decrease, even if the last turn ended right before the deadline.
-        at.max(self.last_at)
-    }
-
-    /// Like [`Self::read`], but sets aside what has to follow the due timers. At the end of the
-    /// backlog, those inputs return to it.
-    pub(crate) fn read_before_timers(
-        &mut self,
-        now: Time,
-        postponed: &mut LaterInputs,
-    ) -> Option<(Time, Inbound)> {
-        while let Some((at, input)) = self.read(now) {
-            if let Some(input) = postponed.pass(self.core()?, input) {
-                return Some((at, input));
-            }
-        }
-        let buffers = &mut self.process_mut()?.buffers;
-        for input in postponed
-            .datagrams
-            .drain(..)
-            .chain(postponed.others.drain(..))
-        {
-            buffers.hold(input);
-        }
-        None
+    /// Returns how long ago the deadline of Villein's core has passed, if it has.
+    pub(crate) fn lateness(&self, now: Time) -> Option<Duration> {
+        let deadline = self.core()?.next_deadline()?;
+        (deadline <= now).then(|| now.since(deadline))
     }
 
     /// Decides after a turn whether the process has to read more before it continues.
@@ -363,9 +312,9 @@ mod tests {
         assert_eq!(held, BUFFER_BYTES / (1000 + BUFFER_OVERHEAD));
         assert!(buffers.hold(Inbound::stream(StreamId(1), StreamEvent::Closed)));
         buffers.close_gate(Activity::Receiver, Gate::Closed);
-        assert!(matches!(buffers.pop(), Some(Inbound::Other(_))));
-        assert!(buffers.pop().is_none());
+        assert!(matches!(buffers.pop(false), Some(Inbound::Other(_))));
+        assert!(buffers.pop(false).is_none());
         buffers.open_gate(Activity::Receiver);
-        assert!(buffers.pop().is_some() && buffers.hold(datagram()));
+        assert!(buffers.pop(false).is_some() && buffers.hold(datagram()));
     }
 }

@@ -43,7 +43,7 @@ use crate::world::schedule::Schedule;
 
 pub(crate) use self::address::AddressWatch;
 pub(crate) use self::agent::Agent;
-pub(crate) use self::backlog::{Gate, Inbound, LaterInputs};
+pub(crate) use self::backlog::{Gate, Inbound};
 pub(crate) use self::handler_queue::{HandlerQueue, Job, Waiting};
 pub(crate) use self::process::Stage;
 
@@ -94,7 +94,7 @@ pub(crate) struct Host {
     /// Nanoseconds by which the time of day is ahead. It can be behind, so this is no `Duration`.
     ahead: i64,
     cpu: Option<SlowCpu>,
-    /// Time of the last input, by the host's clock.
+    /// Time of the last input, by the host's clock. It is earlier if the node has backdated that input.
     last_at: Time,
     /// Time at which the last fault of the host or its process ended.
     steady_since: Time,
@@ -217,8 +217,7 @@ impl Host {
 
     /// Returns `true` once the process starts no more handlers.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.process()
-            .is_some_and(|it| matches!(it.stage, Stage::Stopping { .. }))
+        self.process().is_some_and(|it| it.stage == Stage::Stopping)
     }
 
     /// Returns `true` if a process runs and is not busy with a backlog.

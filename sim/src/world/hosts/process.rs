@@ -23,9 +23,7 @@ pub(crate) enum Stage {
         until: Time,
     },
     /// It sends its last user events, and starts no handler.
-    Stopping {
-        until: Time,
-    },
+    Stopping,
 }
 
 /// The memory and the sockets of a process. Its end drops all of them.
@@ -74,7 +72,7 @@ impl Host {
         let node = &mut self.process_mut()?.node;
         node.handle_into(Input { at, stimulus }, outputs);
         let deadline = node.next_deadline();
-        self.last_at = at;
+        self.last_at = self.core().map_or(at, Node::last_input_at);
         self.inputs += 1;
         deadline
     }
