@@ -11,7 +11,7 @@
 //!
 //! | Input | Effect |
 //! |---|---|
-//! | a tick or a command | follows the timers and the postponed inputs |
+//! | a tick, a command or `Report::Hurry`, which can begin a leave | follows the timers and the postponed inputs |
 //! | an arrival that is less than [`limits::STALL_MIN`] late, while nothing is postponed | backdated |
 //! | any other arrival: a datagram, an event of a stream, or the result of a lookup or a write | postponed, unless [`Backlog::placement`] lets it precede the timers |
 //! | any other input | backdated. These start no timeout, and often react to an output |
@@ -35,6 +35,7 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::io::{Input, Output, Stimulus, StreamEvent, StreamId};
+use crate::api::report::Report;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::node::{Node, canonical};
@@ -179,7 +180,7 @@ impl Node {
         let due = self.timers.first_due(at);
         let before = due.map_or(at, Time::previous).max(self.now);
         let placement = match stimulus {
-            Stimulus::Tick | Stimulus::Command { .. } => {
+            Stimulus::Tick | Stimulus::Command { .. } | Stimulus::Report(Report::Hurry) => {
                 self.apply_postponed(at, out);
                 return self.step(at, out, |node, out| node.apply(stimulus, out));
             }

@@ -253,7 +253,7 @@ impl World<'_> {
             .arrive(host, Duration::ZERO, Inbound::from_driver(report));
     }
 
-    /// Passes a report to a node ahead of its backlog, and without firing a timer.
+    /// Passes a report to a node ahead of its backlog.
     pub(super) fn report_now(&mut self, host: HostId, report: Report) {
         let at = self.hosts[host].local(self.now());
         self.input(host, at, Stimulus::Report(report));

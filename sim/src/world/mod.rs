@@ -53,7 +53,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use villein_core::internal::limits::STALL_MIN;
-use villein_core::{Output, Stimulus, Time};
+use villein_core::{Output, Report, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
@@ -571,5 +571,8 @@ impl<'a> World<'a> {
 
 /// Returns `true` if a node fires its due timers and applies its postponed inputs before this one.
 const fn fires_timers(stimulus: &Stimulus<'_>) -> bool {
-    matches!(stimulus, Stimulus::Tick | Stimulus::Command { .. })
+    matches!(
+        stimulus,
+        Stimulus::Tick | Stimulus::Command { .. } | Stimulus::Report(Report::Hurry)
+    )
 }
