@@ -157,7 +157,11 @@ impl Serf {
     fn finish_stop(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         self.ending.drains_until = None;
         ctx.timers.disarm(Timer::Ending);
-        self.delivery().with_runs(ctx, Runs::stop_all);
+        // A leave has stopped the runs already.
+        if ctx.is_member() {
+            self.delivery().with_runs(ctx, Runs::stop_all);
+        }
+        self.events.send_at_once(ctx, &mut self.direct);
         self.events.on_stop(ctx);
         // Peers do not report a node as failed if it is leaving or has left. Such a node does not need to
         // announce its stop.
