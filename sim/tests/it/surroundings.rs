@@ -247,6 +247,17 @@ fn a_slow_processor_delays_answers_until_it_is_freed() {
 }
 
 #[test]
+fn an_overloaded_processor_still_reads_its_commands() {
+    let text = joined("a b c d e f g h", "2m", "")
+        + &steps(&[
+            ("5s", "cpu_slow = { nodes = \"c\", by = \"200ms\" }"),
+            ("20s", "event = { nodes = \"c\", name = \"deploy\" }"),
+        ])
+        + &expects(&["at = \"a\"\nevents = { kind = \"user\", name = \"deploy\", count = 1 }"]);
+    met(&play(&text));
+}
+
+#[test]
 fn a_jump_of_the_wall_clock_shows_in_the_log_and_moves_no_timer() {
     let text =
         |jump: &[_]| joined("a b", "20s", "") + &steps(jump) + &steps(&[("5s", "crash = \"b\"")]);

@@ -208,9 +208,10 @@ impl Buffers {
 
 impl Host {
     /// Removes and returns the next input of the backlog that the process can read at `now`. A command fires
-    /// the due timers, so Villein's agent gives it after the arrivals.
+    /// the due timers, so Villein's agent gives it after the arrivals. A slow process reads in the order of
+    /// arrival, because it is always late and may never run out of arrivals.
     pub(crate) fn read(&mut self, now: Time) -> Option<Inbound> {
-        let commands_wait = self.lateness(now).is_some();
+        let commands_wait = !self.is_slow() && self.lateness(now).is_some();
         self.process_mut()?.buffers.pop(commands_wait)
     }
 
