@@ -11,10 +11,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use villein_core::diagnosis::Reason;
-use villein_core::error::WireError;
+use villein_core::error::{CommandError, WireError};
 use villein_core::{
-    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Status,
-    Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time,
+    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Reply,
+    ShutdownReason, Status, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time,
 };
 use villein_page::Belief;
 
@@ -116,6 +116,8 @@ pub(super) struct Observations {
     streams: BTreeMap<StreamId, usize>,
     beliefs: BTreeMap<Name, MemberState>,
     health: u8,
+    /// `true` once the node has lost its name, after which it announces no stop.
+    has_lost_name: bool,
     next_scan: Time,
     last_input: Option<Time>,
     sniffer: Sniffer,
@@ -136,6 +138,7 @@ impl Observations {
             streams: BTreeMap::new(),
             beliefs: BTreeMap::new(),
             health: 0,
+            has_lost_name: false,
             next_scan: Time::ZERO,
             last_input: None,
             sniffer: Sniffer::new(),
@@ -169,11 +172,11 @@ impl Observations {
                 self.read.push(Read { at, from, hash });
             }
             Stimulus::Stream { id, event } => self.on_stream(*id, event),
-            // A stop also follows each leave.
+            // A stop also follows each leave, and the loss of the name.
             Stimulus::Command {
                 command: Command::Stop,
                 ..
-            } if node.status(&node.config().name) == Status::Left => {}
+            } if self.has_lost_name || node.status(&node.config().name) == Status::Left => {}
             Stimulus::Command { command, .. } => {
                 if let Command::Join { .. }
                 | Command::Leave
@@ -214,14 +217,27 @@ impl Observations {
                     }
                     StreamAction::Finish | StreamAction::Abort => _ = self.streams.remove(id),
                 },
-                Output::Event(event) => self
-                    .rest
-                    .extend(heard(event).map(|observation| (at, observation))),
+                Output::Event(event) => {
+                    self.has_lost_name |= **event == Event::Shutdown(ShutdownReason::NameConflict);
+                    self.rest
+                        .extend(heard(event).map(|observation| (at, observation)));
+                }
+                Output::Reply { reply, .. } if **reply == Reply::Failed(CommandError::Stopping) => {
+                    self.forget_leave()
+                }
                 _ => {}
             }
         }
         if at >= self.next_scan {
             self.scan(node, at);
+        }
+    }
+
+    /// Removes the last leave, which a stop has replaced before it was announced.
+    fn forget_leave(&mut self) {
+        let is_leave = |it: &Observation| matches!(it, Observation::Command(command) if **command == Command::Leave);
+        if let Some(place) = self.rest.iter().rposition(|(_, it)| is_leave(it)) {
+            self.rest.remove(place);
         }
     }
 
@@ -368,4 +384,74 @@ fn hash(bytes: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(bytes);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use villein_core::{Config, Profile, RequestId, Saved, Seed};
+
+    use super::*;
+
+    /// Returns the commands that are kept, if each of these has the outputs beside it.
+    fn commands(steps: &[(Option<Command>, &[Output])]) -> Vec<Command> {
+        let config = Config::new(
+            "a".into(),
+            crate::scenario::addr(crate::scenario::HostId(0)).into(),
+            Profile::Lan,
+        );
+        let node = Node::new(
+            config,
+            Seed::from_entropy([1; 32]),
+            Time::ZERO,
+            Saved::default(),
+        )
+        .unwrap();
+        let mut observations = Observations::new();
+        for (command, outputs) in steps {
+            let stimulus = command
+                .clone()
+                .map_or(Stimulus::Tick, |command| Stimulus::Command {
+                    id: RequestId(0),
+                    command,
+                });
+            observations.input(
+                &node,
+                &Input {
+                    at: Time::ZERO,
+                    stimulus,
+                },
+            );
+            observations.outputs(&node, Time::ZERO, outputs);
+        }
+        let commands = observations
+            .rest
+            .into_iter()
+            .filter_map(|(_, it)| match it {
+                Observation::Command(command) => Some(*command),
+                _ => None,
+            });
+        commands.collect()
+    }
+
+    #[test]
+    fn a_stop_after_the_loss_of_the_name_is_no_planned_stop() {
+        let lost = [Output::Event(Box::new(Event::Shutdown(
+            ShutdownReason::NameConflict,
+        )))];
+        assert_eq!(commands(&[(Some(Command::Stop), &[])]), [Command::Stop]);
+        assert_eq!(commands(&[(None, &lost), (Some(Command::Stop), &[])]), []);
+    }
+
+    #[test]
+    fn a_leave_that_a_stop_has_replaced_is_no_leave() {
+        let replaced = [Output::Reply {
+            id: RequestId(0),
+            reply: Box::new(Reply::Failed(CommandError::Stopping)),
+        }];
+        let steps = [
+            (Some(Command::Leave), &[][..]),
+            (Some(Command::Stop), &replaced[..]),
+        ];
+        assert_eq!(commands(&steps), [Command::Stop]);
+    }
 }
