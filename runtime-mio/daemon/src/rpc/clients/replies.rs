@@ -187,7 +187,13 @@ impl Clients {
         }
         let key = match event {
             Event::Query(query) => Some(query.key),
-            _ => None,
+            Event::Members { .. }
+            | Event::User(_)
+            | Event::Shutdown(_)
+            | Event::Missed(_)
+            | Event::Contact(_)
+            | Event::DeclaredFailed
+            | Event::InheritedReaped(_) => None,
         };
         match views::stream_event(event) {
             Some(event) => self.rpc.publish(&event, key, context.logger),
