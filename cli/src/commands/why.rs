@@ -1,6 +1,6 @@
 //! The `serf why` command, and the table of links that `serf reachability -matrix` prints.
 //!
-//! The agent has the members test their links, and words the findings itself (`diagnosis/` in the
+//! The agent has the members test their links, and words the findings itself (`findings/` in the
 //! core). This file resolves the operand, sorts the findings by [`Severity`], and formats them.
 
 use std::collections::BTreeSet;

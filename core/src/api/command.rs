@@ -72,7 +72,9 @@ pub enum Command {
     Key(KeyRequest),
     /// Prepares the end of the process without a leave, or after one. The node first waits for its join if
     /// user events do, and sends its accepted events for up to 2 seconds. Then it announces the stop, so that
-    /// it has the full suspicion timeout to return, even if its host refuses connections. Exit after the reply.
+    /// it has the full suspicion timeout to return, even if its host refuses connections.
+    ///
+    /// After the reply, perform the remaining outputs, wait for the pending writes, and exit.
     Stop,
     /// Lets the members test their links, and finds the causes of faults: all, or those of the
     /// member with this name or IP address. It takes 5 to 12 seconds.

@@ -308,9 +308,9 @@ pub enum StreamAction {
     Connect(SocketAddr),
     /// Sends one complete frame.
     Write(Box<[u8]>),
-    /// Sends the queued data, then closes the stream. The node expects no more events.
+    /// Sends the queued data, then closes the stream. The node ignores its later events.
     Finish,
-    /// Closes the stream immediately. The node expects no more events.
+    /// Closes the stream immediately. The node ignores its later events.
     Abort,
 }
 

@@ -229,7 +229,7 @@ impl Handlers {
         }
         let at = self.next_waiting()?;
         let id = self.waiting.iter().nth(at)?.id;
-        // The core's answer is a note, which the outputs of the same input overtake.
+        // Once the core has been asked, its answer decides, even if the event no longer needs an attempt.
         if let Some(id) = id.filter(|&id| self.ready == Some(id) || needs_attempt(id)) {
             if self.ready.replace(id) != Some(id) {
                 self.requests.push(Report::EventReady(id));

@@ -330,7 +330,7 @@ fn a_missed_event_waits_for_the_answer_of_the_core() {
         let [Report::EventReady(id)] = handlers.take_requests()[..] else {
             panic!("the core is asked once");
         };
-        // The core has decided, but its note has not arrived.
+        // The core has decided, but its answer has not arrived.
         assert_eq!(
             handlers.next_script(&scripts, one, |_| false, &mut logger),
             None
