@@ -265,7 +265,17 @@ impl Driver {
                     .expect("a node with a snapshot has a thread for it");
             }
             Output::Event(event) => self.on_event(&event),
-            Output::Reply { reply, .. } => self.has_left |= *reply == Reply::Left,
+            Output::Reply { reply, .. } => match *reply {
+                Reply::Left => self.has_left = true,
+                Reply::Joined {
+                    contacted: 0,
+                    errors,
+                } => errors
+                    .iter()
+                    .for_each(|error| eprintln!("the join has failed: {error}")),
+                Reply::Failed(error) => eprintln!("a command has failed: {error}"),
+                _ => {}
+            },
             Output::Log(record) => eprintln!("[{}] {record}", record.level()),
             // This program has no handlers and no metrics, and may skip the test of `serf why`.
             Output::Run { .. }

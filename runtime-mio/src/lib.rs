@@ -27,7 +27,7 @@
 //!
 //! With the feature `testing`, your tests get ordinary agents on a simulated network and clock. They
 //! can cut it, crash hosts and lose packets, and a seed repeats the run. The guide is the documentation
-//! of the module `testing`, and `runtime-mio/TESTING.md` in the repository.
+//! of the module `testing`.
 //!
 //! ```test_harness
 //! # use {std::time::Duration, tokio::time::sleep, villein::Agent};

@@ -78,6 +78,7 @@ pub enum Report {
     // The end of the process.
     /// Ends the waits of a leave or a stop for user events, because the program must exit soon. A stop is
     /// then answered at once, and a leave reports this node's own leave event as soon as possible.
+    /// Like a command, it fires the due timers, so it belongs with the commands of a turn.
     Hurry,
     /// Completes the snapshot of a driver that [reports handled events](Self::EventsHandled), so that the
     /// next process gets those that were received but not handled. It is the last input.

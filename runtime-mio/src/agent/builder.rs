@@ -191,7 +191,7 @@ impl Builder {
     /// | Duration | `probe_interval`, `probe_timeout`, `gossip_interval`, `gossip_to_dead`, `push_pull_interval`, `dead_reclaim`, `reconnect_interval`, `reconnect_timeout`, `tombstone_timeout`, `retry_interval`, `broadcast_timeout`, `refused_grace` |
     /// | Boolean | `disable_coordinates`, `disable_key_queries`, `disable_direct_send`, `disable_runs`, `disable_name_resolution`, `validate_node_names` |
     ///
-    /// `docs/reference/configuration.md` in the repository describes them. The prefix `gossip.` that
+    /// They mean the same as in the configuration files of `serf agent`. The prefix `gossip.` that
     /// some have there is optional, and `retry_interval` is 5 s by default. Zero is refused, because it
     /// means "not set" in those files. A negative duration turns off `gossip_to_dead`,
     /// `push_pull_interval`, `dead_reclaim` and `refused_grace`.

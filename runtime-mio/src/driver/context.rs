@@ -241,9 +241,14 @@ impl<P: Parts> Driver<P> {
     }
 
     pub(super) fn carry_out_commands(&mut self) {
-        // A command would fire the timers between two waiting acks. The reports wait with it, because they
-        // may name it.
-        let is_command = |it: &Stimulus<'_>| matches!(it, Stimulus::Command { .. });
+        // A command or a hurry would fire the timers between two waiting acks. The other reports wait with
+        // it, because they may name it.
+        let is_command = |it: &Stimulus<'_>| {
+            matches!(
+                it,
+                Stimulus::Command { .. } | Stimulus::Report(Report::Hurry)
+            )
+        };
         if self.is_reading && self.commands.queue.iter().any(is_command) {
             return;
         }
