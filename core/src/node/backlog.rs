@@ -182,7 +182,7 @@ impl Node {
         let placement = match stimulus {
             Stimulus::Tick | Stimulus::Command { .. } | Stimulus::Report(Report::Hurry) => {
                 self.apply_postponed(at, out);
-                return self.step(at, out, |node, out| node.apply(stimulus, out));
+                return self.handle_at(at, stimulus, Selection::All, out);
             }
             Stimulus::Datagram { .. }
             | Stimulus::Stream { .. }
@@ -208,13 +208,11 @@ impl Node {
             self.evidence.record_backdated(before);
         }
         if placement == Placement::BeforeTimers {
-            return self.step(before, out, |node, out| node.apply(stimulus, out));
+            return self.handle_at(before, stimulus, Selection::All, out);
         }
         self.scratch.unusable = None;
-        if let (Placement::Both, Stimulus::Datagram { from, bytes }) = (placement, &stimulus) {
-            self.step(before, out, |node, out| {
-                node.on_datagram(canonical(*from), bytes, Selection::BeforeTimers, out)
-            });
+        if placement == Placement::Both {
+            self.handle_at(before, stimulus.clone(), Selection::BeforeTimers, out);
         }
         self.backlog.push(at, &stimulus);
         if self.backlog.encoded.len() >= limits::POSTPONED_BYTES_MAX {
@@ -228,9 +226,9 @@ impl Node {
             return;
         }
         let backlog = core::mem::take(&mut self.backlog);
-        self.step(at, out, |_, _| ());
+        self.handle_at(at, Stimulus::Tick, Selection::All, out);
         for stimulus in backlog.stimuli() {
-            self.step(at, out, |node, out| node.apply(stimulus, out));
+            self.handle_at(at, stimulus, Selection::All, out);
         }
         // A datagram may have become unreadable, but it is not the driver's last input.
         self.scratch.unusable = None;
