@@ -189,6 +189,28 @@ delay = "1ms..5ms"
 }
 
 #[test]
+fn an_event_from_before_the_join_outlives_the_member_that_confirmed_it() {
+    let script = [
+        ("0s", "cut = [[\"late\"], [\"a\", \"b\"]]"),
+        ("16s", "event = { nodes = \"a\", name = \"first\" }"),
+        ("17s", "event = { nodes = \"late\", name = \"second\" }"),
+        ("20s", "cut = [[\"a\"], [\"b\"]]"),
+        ("22s", "heal = [[\"a\"], [\"late\"]]"),
+        ("45s", "restart = \"a\""),
+        ("60s", "heal = \"all\""),
+    ];
+    let cluster = r#"
+[run]
+until = "150s"
+[cluster]
+nodes = ["a", "b", "late"]
+start = "apart"
+retry_join = { targets = ["a", "b"], interval = "5s" }
+"#;
+    check(cluster.to_owned(), &script, &[DELIVERED]);
+}
+
+#[test]
 fn a_sender_warns_of_an_event_from_before_it_noticed_the_cut() {
     let script = [
         ("1s", "cut = [[\"a\"], [\"b\", \"c\"]]"),

@@ -14,7 +14,8 @@
 //!
 //! An event from before the join ends up below this node's own mark, where no summary and no push/pull
 //! compares it. The members within reach may all skip it, while one that would take it is cut off. So the
-//! node *offers* such events in each round, even after the warning, for as long as members keep events.
+//! node *offers* such events in each round, even after the warning, for as long as members keep events. A
+//! confirmation does not end the offer, because the members that have taken the event may restart.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -64,7 +65,7 @@ pub(super) struct OwnEvents {
     next_warning: Time,
 }
 
-/// The unconfirmed events below the mark.
+/// The events that were unconfirmed when the mark rose above them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Offer {
     range: Range<LamportTime>,
@@ -123,8 +124,6 @@ impl OwnEvents {
 
     /// Records that another member has this node's events in `range`.
     pub(super) fn confirm(&mut self, range: Range<LamportTime>) {
-        self.offer
-            .take_if(|it| range.start <= it.range.start && it.range.end <= range.end);
         self.take(range);
     }
 
