@@ -11,6 +11,7 @@ use villein_core::config::Wire;
 use villein_core::error::CommandError;
 use villein_core::{Command, Name, Node, Reply, RequestId, Time};
 
+use super::accepted::jumps;
 use crate::check::Mismatch;
 use crate::scenario::HostId;
 use crate::world::hosts::HandlerQueue;
@@ -190,9 +191,12 @@ impl Queries {
             .started
             .get(&host)
             .is_some_and(|&at| at + asked.waited + (asked.waited + took) / 2 <= asked.started);
+        // A jump of the member's clock ends the query earlier there.
+        let jumps = jumps(world, asked.started).into_iter();
+        let jumped: Duration = jumps.filter(|it| it.0 == host).map(|it| it.1).sum();
         let is_reached = world
             .reach(asker, &member.info)
-            .is_some_and(|reach| reach.directly >= took / 2);
+            .is_some_and(|reach| reach.directly >= took.min(took / 2 + jumped));
         // A large message takes a stream, which is slow to recover from a fault.
         let bytes = asked.name.len() + asked.payload_bytes.max(answer.payload.len());
         let fits = |host: HostId| {
