@@ -471,7 +471,7 @@ impl<'a> World<'a> {
             let Some(input) = state.read(now) else {
                 break;
             };
-            input.with(|stimulus| self.input(host, now, stimulus));
+            self.input_from_backlog(host, now, input);
         }
         if self.hosts[host].drains_on() {
             self.schedule.push_for(host, TURN_TIME, ProcessEvent::Drain);
@@ -486,7 +486,7 @@ impl<'a> World<'a> {
             while self.hosts[host].lateness(now).is_some()
                 && let Some(input) = self.hosts[host].read(now)
             {
-                input.with(|stimulus| self.input(host, now, stimulus));
+                self.input_from_backlog(host, now, input);
             }
             self.input(host, now, Stimulus::Tick);
         }
@@ -502,7 +502,7 @@ impl<'a> World<'a> {
         if state.reads_next(TURN_INPUTS_MAX)
             && let Some(input) = state.read(now)
         {
-            input.with(|stimulus| self.input(host, now, stimulus));
+            self.input_from_backlog(host, now, input);
         } else {
             self.input(host, now, Stimulus::Tick);
         }
@@ -510,6 +510,14 @@ impl<'a> World<'a> {
             self.hosts.occupy(host, &mut self.schedule);
         }
         self.hosts.plan_wake(host, &mut self.schedule);
+    }
+
+    /// Passes in an input that has waited. As in the agent, a command follows the tick of its turn.
+    fn input_from_backlog(&mut self, host: HostId, at: Time, input: Inbound) {
+        if input.is_command() && self.hosts[host].lateness(at).is_some() {
+            self.input(host, at, Stimulus::Tick);
+        }
+        input.with(|stimulus| self.input(host, at, stimulus));
     }
 
     /// Passes an input to a node at the current time.

@@ -67,7 +67,7 @@ impl Inbound {
         }
     }
 
-    fn is_command(&self) -> bool {
+    pub(crate) fn is_command(&self) -> bool {
         matches!(self, Self::Other(it) if matches!(**it, Stimulus::Command { .. }))
     }
 
