@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::env::args;
 use std::error::Error;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::iter;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -98,7 +98,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         });
         // The node continues from what the last process has stored (6).
         if path.try_exists()? {
-            saved.snapshot = Some(fs::read(path)?.into());
+            let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            saved.snapshot = Some(bytes.into());
         }
     }
     let node = Node::new(config, Seed::from_entropy(entropy()), Time::ZERO, saved)?;
@@ -367,9 +368,9 @@ fn spawn(messages: &SyncSender<Message>, work: impl FnOnce(&SyncSender<Message>)
 }
 
 fn read_commands(messages: &SyncSender<Message>) {
-    for line in io::stdin().lines().map_while(Result::ok) {
+    for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
         _ = messages.send(Message::Command(Command::UserEvent {
-            name: line.into_bytes().into(),
+            name: line.trim_ascii_end().into(),
             payload: [].into(),
             coalesce: false,
         }));
