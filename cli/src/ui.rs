@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein::internal::os::console::{escape_line, escape_lines};
 use villein::internal::os::errors::os_error;
+use villein::internal::os::stdio;
 use villein_daemon::config::KeyMask;
 use villein_daemon::sys::die_of_broken_pipe;
 
@@ -69,7 +70,7 @@ pub(crate) fn print(text: impl AsRef<[u8]>) {
 pub(crate) fn print_exact(text: impl AsRef<[u8]>) {
     // Further lines would hide the gap.
     if !has_lost_output()
-        && let Err(error) = write_line(io::stdout().lock(), text.as_ref())
+        && let Err(error) = write_line(stdio::stdout(), text.as_ref())
         && !TOLERATES_LOSS.load(Ordering::Relaxed)
     {
         LOSS.get_or_init(|| error);
@@ -79,7 +80,7 @@ pub(crate) fn print_exact(text: impl AsRef<[u8]>) {
 /// Prints text and a newline on stderr.
 pub(crate) fn complain(text: impl AsRef<[u8]>) {
     // There is no place to report this error.
-    _ = write_line(io::stderr().lock(), text.as_ref());
+    _ = write_line(stdio::stderr(), text.as_ref());
 }
 
 /// Warns on stderr that a command may not do what was meant.

@@ -21,7 +21,7 @@ groups:
       - alert: SerfHandlerFailed
         expr: serf_agent_agent_handlers_failures_total and serf_agent_agent_handlers_failing > 0
         annotations:
-          summary: "A handler on {{ $labels.instance }} has missed a member event ({{ $value }} handler failures so far): run serf health -check-handlers there"
+          summary: "A handler on {{ $labels.instance }} has missed a member event ({{ $value }} handler failures so far): run serf health there"
       - alert: SerfMembersFlap
         expr: increase(serf_agent_serf_member_flap_total[15m]) > 3
         annotations:

@@ -3,6 +3,7 @@
 // These macros panic if the output cannot be written.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
@@ -102,14 +103,20 @@ fn main() -> ExitCode {
         Err(error) if error.use_stderr() => {
             let explained = explain_agent_flags(&error).or_else(|| explain_single_dash(&error));
             let error = explained.unwrap_or(error);
-            if !console::key_mask().finds_key(&error.to_string()) {
+            // Only clap prints in colour, but it does not wait for a pipe that is full.
+            if std::io::stderr().is_terminal() && !console::key_mask().finds_key(&error.to_string())
+            {
                 error.exit();
             }
             console::complain(error);
             ExitCode::from(console::ERROR)
         }
-        Err(help) => {
+        Err(help) if std::io::stdout().is_terminal() => {
             _ = console::attempt(|| help.print());
+            ExitCode::SUCCESS
+        }
+        Err(help) => {
+            console::print(&help.to_string());
             ExitCode::SUCCESS
         }
     })

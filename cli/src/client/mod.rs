@@ -54,6 +54,16 @@ pub(crate) enum Failure {
     Faults,
 }
 
+impl Failure {
+    /// Says on stderr that a query has ended with its agent, so that stdout keeps its format.
+    pub(crate) fn lost_agent(error: &crate::rpc::RpcError) -> Self {
+        ui::complain(format!(
+            "Error: the connection to the agent was lost, so the result is incomplete: {error}"
+        ));
+        Self::Printed
+    }
+}
+
 impl From<ErrorMessage> for Failure {
     fn from(error: ErrorMessage) -> Self {
         Self::Error(error)

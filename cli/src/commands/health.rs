@@ -66,9 +66,9 @@ pub(crate) struct Health {
     /// Warn if an event handler blocks others for more than N seconds
     #[arg(long, value_name = "N", default_value_t = faults::BLOCKED_MAX.as_secs())]
     max_blocked: u64,
-    /// Warn while the last run of a handler for a member event has failed
-    #[arg(long)]
-    check_handlers: bool,
+    /// Has no effect, because handlers are always checked
+    #[arg(long = "check-handlers", hide = true)]
+    _check_handlers: bool,
     /// Do not warn of user events that the agent has missed in the last 10 minutes
     #[arg(long)]
     ignore_missed: bool,
@@ -182,7 +182,6 @@ struct Checks {
     max_queue: u64,
     max_silent: u64,
     max_blocked: u64,
-    handlers: bool,
     missed_events: bool,
 }
 
@@ -228,7 +227,6 @@ impl Health {
             max_queue: self.max_queue,
             max_silent: self.max_silent,
             max_blocked: self.max_blocked,
-            handlers: self.check_handlers,
             missed_events: !self.ignore_missed,
         };
         let rpc = self.rpc;
@@ -245,11 +243,7 @@ impl Health {
         };
         let problem = match received {
             Ok(Ok(answer)) => {
-                let mut verdict = judge(&answer, checks);
-                // This is no warning, because the agent works with its old settings.
-                if statistic(&answer.stats, "reload", "failed").is_some() {
-                    verdict.line += "; the last reload failed: see the agent's log";
-                }
+                let verdict = judge(&answer, checks);
                 return Ok(HealthReport {
                     verdict,
                     answer: Some(answer),
@@ -410,14 +404,6 @@ fn judge(answer: &Answer, checks: Checks) -> Assessment {
             line: problems.join("; ") + &hint,
         };
     }
-    // HashiCorp's agent reports neither its contact nor failed handlers.
-    if checks.handlers && contact(&answer.stats).is_none() {
-        let line = "-check-handlers needs a Villein agent, and this one is HashiCorp's".to_owned();
-        return Assessment {
-            state: State::Unknown,
-            line,
-        };
-    }
     let members = answer.members();
     let failed = answer.failed_count();
     let score = answer.number("health_score");
@@ -469,8 +455,9 @@ fn warnings(answer: &Answer, checks: Checks) -> Vec<String> {
         problems.push(joining.to_owned());
     }
     problems.extend(congestion(stats, checks.max_blocked));
-    if checks.handlers {
-        problems.extend(failed_handlers(stats));
+    problems.extend(failed_handlers(stats));
+    if statistic(stats, "reload", "failed").is_some() {
+        problems.push("the last reload failed: see the agent's log".to_owned());
     }
     problems.extend(troubles(stats, checks));
     if let Some(pause) = statistic(stats, "pauses", "longest_in_last_minute").map(lossy) {
@@ -519,7 +506,6 @@ mod tests {
         max_queue: 1024,
         max_silent: 0,
         max_blocked: 30,
-        handlers: false,
         missed_events: true,
     };
 

@@ -83,7 +83,10 @@ impl ClientCommand for Reachability {
             is_verbose: self.verbose,
             ..Test::default()
         };
-        while let Some(record) = client.next_query_record() {
+        while let Some(record) = client
+            .next_query_record()
+            .map_err(|error| Failure::lost_agent(&error))?
+        {
             if let QueryRecord::Ack { from } = record {
                 test.last_ack = start.elapsed();
                 test.on_ack(from, form);

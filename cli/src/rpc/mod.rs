@@ -30,7 +30,10 @@ use crate::output::lossy;
 
 /// Timeout for connecting, for sending a request, and for the reply to a request that needs no work
 /// (see [`is_answered_at_once`]).
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long an agent may be silent about a query before it is asked whether it still runs.
+const QUERY_SILENCE: Duration = Duration::from_secs(3);
 
 /// Size of the read buffer in bytes. It lets the reply about a thousand members arrive in a few
 /// reads.
@@ -326,23 +329,43 @@ impl Client {
         self.perform("sending query", &Request::Query(query))
     }
 
-    /// Returns the next acknowledgement or response. Returns `None` when the query is finished, the
-    /// connection is closed or a message has no sender.
-    pub(crate) fn next_query_record(&mut self) -> Option<QueryRecord> {
+    /// Returns the next acknowledgement or response. Returns `None` when the query is finished or a
+    /// message has no sender.
+    pub(crate) fn next_query_record(&mut self) -> Result<Option<QueryRecord>, RpcError> {
         loop {
-            let fields = self.next_raw_record()?.value;
+            let fields = self.next_query_fields()?;
             let bytes = |key| bytes_field(&fields, key).unwrap_or_default();
             let from = bytes("From").to_vec();
             let has_sender = !from.is_empty();
             match bytes("Type") {
-                b"ack" if has_sender => return Some(QueryRecord::Ack { from }),
+                b"ack" if has_sender => return Ok(Some(QueryRecord::Ack { from })),
                 b"response" if has_sender => {
                     let payload = bytes("Payload").to_vec();
-                    return Some(QueryRecord::Response { from, payload });
+                    return Ok(Some(QueryRecord::Response { from, payload }));
                 }
-                b"ack" | b"response" | b"done" => return None,
+                b"ack" | b"response" | b"done" => return Ok(None),
                 // A message type of a newer agent.
                 _ => {}
+            }
+        }
+    }
+
+    /// Only the agent knows the default timeout of a query. So instead of a deadline, a silent agent gets a
+    /// request, to which it must reply at once.
+    fn next_query_fields(&mut self) -> Result<Value, RpcError> {
+        if let Some(waiting) = self.waiting.pop_front() {
+            return Ok(waiting.value);
+        }
+        loop {
+            let incoming = match self.incoming_within(QUERY_SILENCE)? {
+                Some(incoming) => incoming,
+                None => {
+                    self.post(&Request::Stats);
+                    self.incoming()?
+                }
+            };
+            if let Incoming::Record { value, .. } = incoming {
+                return Ok(value);
             }
         }
     }
@@ -407,8 +430,13 @@ impl Client {
 
     /// Waits for the reply with this number, and queues the records that come before it.
     fn raw_reply(&mut self, wanted: u64) -> Result<RawReply, RpcError> {
+        let takes_time = self.timeout.is_none();
         loop {
-            match self.incoming()? {
+            let incoming = match takes_time {
+                true => self.incoming_while_agent_runs()?,
+                false => self.incoming()?,
+            };
+            match incoming {
                 Incoming::Reply { seq, error, body } if seq == wanted => {
                     return Ok(RawReply { error, body });
                 }
@@ -426,6 +454,37 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Returns the next message of an agent that is working on a request, unless the agent is frozen. It
+    /// serves the requests of a connection in turn, so the test needs another connection.
+    fn incoming_while_agent_runs(&mut self) -> Result<Incoming, RpcError> {
+        let mut is_frozen = false;
+        loop {
+            // The reply may have arrived during the test.
+            let wait = if is_frozen { Duration::ZERO } else { TIMEOUT };
+            let incoming = self.incoming_within(wait)?;
+            self.timeout = None;
+            match incoming {
+                Some(incoming) => return Ok(incoming),
+                None if is_frozen => return Err(self.silent()),
+                None => is_frozen = self.is_frozen(),
+            }
+        }
+    }
+
+    /// Returns `true` if the agent's host accepts a new connection, but the agent does not answer on it.
+    fn is_frozen(&self) -> bool {
+        dial(&self.address).is_ok_and(|agent| {
+            let version = rpc::VERSION;
+            let reply = Self::new(self.address.clone(), agent).ask(&Request::Handshake { version });
+            matches!(reply, Err(RpcError::Silent(_)))
+        })
+    }
+
+    /// Returns the error for an agent that has not replied in time.
+    pub(crate) fn silent(&self) -> RpcError {
+        RpcError::Silent(self.address.clone())
     }
 
     /// Returns the next message, or `None` if the agent is silent for `wait`.
@@ -460,7 +519,7 @@ impl Client {
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if is_timeout(&error) => {
-                    return Err(RpcError::Silent(self.address.clone()));
+                    return Err(self.silent());
                 }
                 Err(_) => return Err(RpcError::Closed),
             }

@@ -47,7 +47,7 @@ pub enum Report {
     /// The program has dropped the user event with this Lamport time. An
     /// [`Event::Missed`](crate::Event::Missed) follows.
     EventDropped(LamportTime, Loss),
-    /// This node will not respond to a query, so its asker can stop asking again.
+    /// This node will not respond to a query, so its asker need not wait for it. Respond first, if at all.
     Decline(QueryKey),
 
     // The handlers of runs.

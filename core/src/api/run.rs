@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::phrases::OutputLost;
+use crate::api::phrases::{Killed, OutputLost, Signal};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::text::prefix;
@@ -78,7 +78,7 @@ pub struct Run {
     /// Selects only members whose tags match these regular expressions as a whole.
     pub tags: Vec<(Vec<u8>, Vec<u8>)>,
     /// The maximum number of members that run at once. A percentage means at least one member.
-    /// `None` starts all at once.
+    /// `None` starts all at once, or one at a time with [`Run::wait_for_restart`].
     pub batch: Option<Amount>,
     /// With a batch, no more members start after more errors than this.
     pub max_errors: Amount,
@@ -92,9 +92,9 @@ pub struct Run {
     /// How long a member keeps its place in the batch after it has finished. A restarted agent must
     /// stay up for this long.
     pub pause: Duration,
-    /// Set if the handlers restart their agent or host. A member is then `ok` once they have ended
-    /// and a new process is alive, and `timeout` if it is down for longer than this. Without their
-    /// result, its stop must have been orderly. This node starts last.
+    /// Set if the handlers restart their agent or host. A member is then `ok` once they have succeeded
+    /// and a new process is alive, and `timeout` if it is down for longer than this. Only an orderly
+    /// reboot of the host stands in for their result. This node starts last.
     pub wait_for_restart: Option<Duration>,
 }
 
@@ -140,6 +140,13 @@ impl Run {
         } else {
             return Ok(());
         })
+    }
+
+    /// Limits a run that restarts its members to one at a time, unless it has a batch.
+    pub const fn apply_default_batch(&mut self) {
+        if self.batch.is_none() && self.wait_for_restart.is_some() {
+            self.batch = Some(Amount::Count(1));
+        }
     }
 
     /// Returns the size of a batch if `selected` live members are selected.
@@ -195,6 +202,11 @@ pub enum RunError {
     /// The pause is too long.
     #[error("the pause must be between zero and a year")]
     Pause,
+    /// This node does not know the members yet.
+    #[error(
+        "this agent is still joining, and knows no other member yet. Try again once it has joined"
+    )]
+    Joining,
 }
 
 /// Lists the first few names.
@@ -330,6 +342,20 @@ impl RunResult {
         self.status != RunStatus::Unknown
     }
 
+    /// Returns `true` if a handler has failed through one of the signals that a shutdown sends.
+    pub(crate) fn has_shutdown_signal(&self) -> bool {
+        let is_killed = matches!(
+            Killed::read(&self.reason),
+            Some(Killed {
+                signal: Signal::Hangup | Signal::Interrupt | Signal::Kill | Signal::Terminate,
+                has_dumped_core: false,
+            })
+        );
+        // If the signal hit a child of the shell, the shell exits with 128 plus its number.
+        let has_killed_child = matches!(self.exit_code, Some(129 | 130 | 137 | 143));
+        self.status == RunStatus::Failed && (is_killed || has_killed_child)
+    }
+
     /// Replaces `unreachable` and `skipped` with `unknown`, for a member that was allowed to start
     /// its handlers. Both promise that nothing has run.
     pub(crate) const fn deny_non_start(&mut self) {
@@ -379,7 +405,7 @@ impl fmt::Display for RunResult {
 }
 
 /// The progress of a run that this node has asked for. The first update is `Refused` or
-/// `Selected`. After `Selected`, each member gets one `Result` unless it is a dry run.
+/// `Selected`. After `Selected`, each member gets one `Result` or `Deselected`, unless it is a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunUpdate {
     /// The run was refused. No other update follows.
@@ -414,7 +440,7 @@ pub enum RunUpdate {
     /// The result of this member without its output, which is still being fetched.
     Fetching(Name, RunResult),
     /// This member has left before its start, even if `Started` has come. It gets another turn
-    /// after all others.
+    /// after all others, if it is back within a minute of its leave.
     Deferred(Name),
     /// This node is stopping in order or leaving, in a run that waits for restarts.
     AskerStops,
@@ -423,6 +449,9 @@ pub enum RunUpdate {
     Interrupted(Name),
     /// This member matches, but has joined after the selection. It takes no part, and gets no result.
     Latecomer(Name),
+    /// This member had just left when the run began, and has not returned in time with matching tags. It now counts as not
+    /// selected, and gets no result.
+    Deselected(Name),
 }
 
 impl RunUpdate {
@@ -447,6 +476,9 @@ pub struct RunOffer {
     pub payload: Box<[u8]>,
     /// The time by which the handlers must have ended. It is final only once the run is confirmed.
     pub until: Time,
+    /// Set if the asker expects the handlers to restart this agent, so that their result should outlast it. It is
+    /// final only once the run is confirmed.
+    pub awaits_restart: bool,
 }
 
 impl RunOffer {
@@ -516,10 +548,21 @@ impl InheritedRun {
 pub enum InheritedHandlers {
     /// They have outlived their agent, and this process has adopted them.
     Running,
-    /// They have outlived their agent, and have ended since. Their exit code is unknown.
+    /// They have ended without a result for a reason that is no fault of theirs: the host has rebooted, or
+    /// the agent that started them was of a release that keeps no exit codes.
     Ended,
     /// They have ended with this result, which has no output.
     Finished(RunResult),
+}
+
+impl InheritedHandlers {
+    /// Updates the state for the first process after a reboot of the host, whose shutdown kills handlers.
+    pub fn on_reboot(&mut self) {
+        match self {
+            Self::Finished(result) if !result.has_shutdown_signal() => (),
+            Self::Running | Self::Ended | Self::Finished(_) => *self = Self::Ended,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use core::time::Duration;
 
 use crate::api::event::Status;
 use crate::api::forget_after::shortened;
-use crate::base::limits;
 use crate::base::types::Name;
 use crate::node::Node;
 use crate::state::leavers::Leaver;
@@ -14,7 +13,7 @@ use crate::state::leavers::Leaver;
 /// The hosts that a change of keys misses, apart from the failed members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Absentees {
-    /// The members that have left by themselves within [`limits::RESTART_WAIT_MAX`], with the time since.
+    /// The members that have left by themselves within `RESTART_WAIT_MAX`, with the time since.
     pub just_left: Vec<(Name, Duration)>,
     /// The hosts that the snapshot listed as alive, or that had left before this node joined, and that this
     /// process has not seen.
@@ -38,9 +37,8 @@ impl Node {
             .filter_map(|(name, leaver)| Some((name, leaver.left_at()?)));
         let just_left = listed
             .chain(unlisted)
-            .filter(|&(name, at)| !self.evidence.was_forced_since(name, at))
-            .map(|(name, at)| (name.clone(), self.now.since(at)))
-            .filter(|(_, age)| *age < limits::RESTART_WAIT_MAX);
+            .filter(|&(name, at)| self.evidence.may_be_restarting(name, at, self.now))
+            .map(|(name, at)| (name.clone(), self.now.since(at)));
         let left_before_join = self
             .unlisted_leavers()
             .filter(|&(name, leaver)| self.would_list(name, leaver))

@@ -41,6 +41,8 @@ pub(super) struct Stream {
     moved: usize,
     /// When the stream last completed [`limits::STREAM_PROGRESS_BYTES`].
     advanced_at: Option<Time>,
+    /// Set if the bytes that were moved last went to the peer.
+    has_uploaded_last: bool,
     /// Set once the join that has started this push/pull has gone on with its other targets.
     pub(super) is_passed_over: bool,
 }
@@ -100,16 +102,18 @@ impl Stream {
             sent_at: now,
             moved: 0,
             advanced_at: None,
+            has_uploaded_last: false,
             is_passed_over: false,
         }
     }
 
     /// Records bytes that have arrived, or that the driver has sent after a wait.
-    pub(super) const fn on_moved(&mut self, now: Time, count: usize) {
+    pub(super) const fn on_moved(&mut self, now: Time, count: usize, is_upload: bool) {
         self.moved = self.moved.saturating_add(count);
         if self.moved >= limits::STREAM_PROGRESS_BYTES {
             self.moved %= limits::STREAM_PROGRESS_BYTES;
             self.advanced_at = Some(now);
+            self.has_uploaded_last = is_upload;
         }
     }
 
@@ -118,7 +122,14 @@ impl Stream {
         match self.role {
             Role::Inbound | Role::Exchange(_) => {
                 let latest = self.opened_at + timeout.saturating_mul(limits::STREAM_TIMEOUTS_MAX);
-                Some(latest.min(self.advanced_at? + timeout))
+                let advanced_at = self.advanced_at?;
+                // What the socket has taken has yet to cross the link, which takes longer the slower the
+                // upload has been. A frozen peer's host takes its bytes at once, and so earns nothing.
+                let in_flight = match self.has_uploaded_last {
+                    true => advanced_at.since(self.opened_at).min(timeout),
+                    false => Duration::ZERO,
+                };
+                Some(latest.min(advanced_at + timeout + in_flight))
             }
             Role::Ping(_) | Role::NameCheck(..) | Role::Check(_) | Role::Transfer => None,
         }

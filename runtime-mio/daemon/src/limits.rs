@@ -107,8 +107,8 @@ pub(crate) const SCRIPT_READS_PER_TURN: usize = 16;
 /// which later output counts as complete.
 pub(crate) const LATE_OUTPUT_MAX: Duration = Duration::from_millis(200);
 
-/// Outputs that background processes of ended scripts keep open. Above the limit, the oldest one is
-/// closed.
+/// Outputs that background processes of ended scripts keep open. Above the limit, another process
+/// takes the oldest one.
 pub(crate) const OUTPUTS_LEFT_OPEN_MAX: usize = 64;
 
 // Metrics.
@@ -177,3 +177,10 @@ pub(crate) const SEED_ERROR_BYTES_MAX: usize = 256;
 pub(crate) const HANDLER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which one shortage may keep events waiting in that way.
 pub(crate) const HANDLER_RETRIES_FOR: Duration = Duration::from_secs(60);
+
+/// The delay of a query's last record. HashiCorp's `serf query` drops the acks and responses that it has not printed
+/// when that record arrives, because its own agents send it only at the timeout.
+pub(crate) const QUERY_DONE_DELAY: Duration = Duration::from_millis(50);
+
+/// The size of the file with exit codes. It is emptied at half of this, which is after about 1,700 runs.
+pub(crate) const EXIT_CODES_BYTES_MAX: u64 = 64 << 10;

@@ -59,9 +59,9 @@ impl Run {
         self
     }
 
-    /// Says that the handlers restart their agent or host. A member keeps its place in the batch
+    /// Says that the handlers restart their agent or host. The batch is then 1 by default. A member keeps its place in it
     /// until they have ended and a new process is alive, and times out if it is down for longer than
-    /// `limit`. Without their result, it is `Ok` only after an orderly stop.
+    /// `limit`. Without their success, it is `Ok` only after an orderly reboot of its host.
     ///
     /// If this agent is selected, it starts two seconds after the last other result. Its restart
     /// ends the feed without a result for it.
@@ -163,6 +163,7 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
             | RunUpdate::AskerIsNext
             | RunUpdate::Fetching(..)
             | RunUpdate::Deferred(..)
+            | RunUpdate::Deselected(..)
             | RunUpdate::AskerStops
             | RunUpdate::Interrupted(..)
             | RunUpdate::Latecomer(..) => {}
@@ -186,6 +187,7 @@ fn refusal(error: &RunError) -> Error {
         | RunError::UnknownMembers(..)
         | RunError::NoMatch
         | RunError::NotMember
+        | RunError::Joining
         | RunError::WaitForRestart
         | RunError::Pause => Error::Refused(error.to_string()),
     }

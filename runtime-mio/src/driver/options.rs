@@ -68,7 +68,7 @@ impl Options {
             bound_interface: None,
             encrypt_key: None,
             log_level: Level::Info,
-            sink: Box::new(io::stdout()),
+            sink: Box::new(crate::os::stdio::Blocking(io::stdout())),
             files: FileOptions::default(),
             #[cfg(feature = "record")]
             record: None,

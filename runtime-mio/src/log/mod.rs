@@ -347,6 +347,9 @@ impl Logger {
     /// Reports how many lines were lost, if any. Returns `false` if there is no room for the
     /// report.
     fn report_lost_lines(&mut self) -> bool {
+        self.lost_lines = self
+            .lost_lines
+            .saturating_add(self.outlet.take_lost_lines());
         let lost = self.lost_lines;
         if lost == 0 {
             return true;
@@ -383,7 +386,7 @@ impl Logger {
     pub fn finish(&mut self, remaining: impl Fn() -> Duration) {
         // If lines were lost, the queued output must be written before there is room for the
         // report.
-        if self.outlet.finish(remaining()) && self.lost_lines > 0 && self.report_lost_lines() {
+        if self.outlet.finish(remaining()) && self.report_lost_lines() {
             self.outlet.finish(remaining());
         }
         if let Some(mirror) = &mut self.mirror {

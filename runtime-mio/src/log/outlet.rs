@@ -7,7 +7,8 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::mem;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -38,6 +39,8 @@ struct Shared {
     /// Set if `failure` contains an error. The loop can check this in every turn without locking
     /// `state`.
     has_failed: AtomicBool,
+    /// The lines that could not be written before the last write that has worked.
+    lost_lines: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -52,6 +55,8 @@ struct State {
     has_thread: bool,
     is_closing: bool,
     failure: Option<io::Error>,
+    /// The lines that could not be written since the last write that has worked.
+    failed_lines: usize,
     waker: Option<Arc<Waker>>,
 }
 
@@ -72,6 +77,7 @@ impl Outlet {
             state: Watched::default(),
             sink: Mutex::new(sink),
             has_failed: AtomicBool::new(false),
+            lost_lines: AtomicUsize::new(0),
         };
         Self {
             shared: Arc::new(shared),
@@ -121,6 +127,12 @@ impl Outlet {
         self.shared.state.lock().failure.take()
     }
 
+    /// Takes the number of lines whose write has failed. They count only once a write has worked again,
+    /// because a report would otherwise fail too, and cause the next one.
+    pub fn take_lost_lines(&mut self) -> usize {
+        self.shared.lost_lines.swap(0, Ordering::Relaxed)
+    }
+
     /// Waits until all is written, for `timeout` at most. Returns `true` if it is.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub fn finish(&mut self, timeout: Duration) -> bool {
@@ -157,13 +169,13 @@ impl Shared {
             };
             drop(state);
             let written = sink.write_all(text.as_bytes()).and_then(|()| sink.flush());
-            self.on_written(&mut self.state.lock(), text.len(), written);
+            self.on_written(&mut self.state.lock(), &text, written);
         }
     }
 
-    fn on_written(&self, state: &mut State, bytes: usize, written: io::Result<()>) {
+    fn on_written(&self, state: &mut State, text: &str, written: io::Result<()>) {
         state.texts -= 1;
-        state.bytes -= bytes;
+        state.bytes -= text.len();
         let has_room = state.is_full
             && state.texts <= OUTPUT_TEXTS_MAX / 2
             && state.bytes <= OUTPUT_BYTES_MAX / 2;
@@ -173,7 +185,11 @@ impl Shared {
         let has_failed = written.is_err();
         if let Err(error) = written {
             state.failure = Some(error);
+            state.failed_lines += text.matches('\n').count();
             self.has_failed.store(true, Ordering::Release);
+        } else {
+            self.lost_lines
+                .fetch_add(mem::take(&mut state.failed_lines), Ordering::Relaxed);
         }
         if (has_room || has_failed)
             && let Some(waker) = &state.waker
@@ -248,6 +264,28 @@ mod tests {
         villein_testing::wait_for_events(&mut poll, &mut events);
         assert!(!events.is_empty() && outlet.put("x"));
         reader.read_on();
+    }
+
+    #[test]
+    fn failed_lines_count_as_lost_once_a_write_works_again() {
+        struct Refusing;
+        impl Write for Refusing {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                match bytes {
+                    b"fits\n" => Ok(bytes.len()),
+                    _ => Err(io::ErrorKind::StorageFull.into()),
+                }
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let mut outlet = Outlet::new(Box::new(Refusing));
+        for (text, lost) in [("a\nb\n", 0), ("c\n", 0), ("fits\n", 3), ("fits\n", 0)] {
+            outlet.put(text);
+            outlet.wait_until_left(0);
+            assert_eq!(outlet.take_lost_lines(), lost);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | `address.rs`, `resolve/`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
 //! | `default_address.rs`, `paths.rs`, `reachability.rs` | The choice of the address to advertise, and warnings about it |
 //! | `bounded.rs` | Reading a file up to a limit |
+//! | `stdio.rs` | The standard streams, even if they are non-blocking |
 //! | `console.rs` | Escaping for the terminal, and quoting for the shell |
 //! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
 //! | `shortage.rs` | The errors of a host that is out of processes, descriptors, memory or ports |
@@ -31,6 +32,7 @@ pub mod reachability;
 pub mod resolve;
 pub mod shortage;
 pub mod sockets;
+pub mod stdio;
 pub mod sys;
 pub mod threads;
 pub mod tokens;

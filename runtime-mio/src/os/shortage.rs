@@ -85,7 +85,11 @@ impl Shortage {
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (resource, check) = match self.resource {
-            Resource::Processes => ("processes", "TasksMax or 'ulimit -u'"),
+            // A thread whose stack cannot be mapped gets the same error.
+            Resource::Processes => (
+                "processes or memory",
+                "TasksMax, 'ulimit -u' and 'ulimit -v'",
+            ),
             Resource::Descriptors => ("file descriptors", "LimitNOFILE or 'ulimit -n'"),
             Resource::Memory => ("memory", "MemoryMax or 'free'"),
             Resource::Ports => ("local ports", "'ss -s' and net.ipv4.ip_local_port_range"),

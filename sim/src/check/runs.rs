@@ -53,8 +53,8 @@ struct History {
 pub(crate) struct Truth {
     /// The handler has run to its end, and exited with 0.
     pub(crate) has_succeeded: bool,
-    /// The agent has stopped or begun to leave, and has not simply crashed.
-    pub(crate) has_stopped_in_order: bool,
+    /// The handler has ended with its host, after an orderly stop of the agent.
+    pub(crate) is_ended_by_reboot: bool,
     pub(crate) has_restarted: bool,
 }
 
@@ -122,6 +122,17 @@ impl RunRules {
         self.runs.entry(id).or_default().running.remove(name);
     }
 
+    /// Records that a member which had just left counts as not selected.
+    pub(crate) fn deselected(&mut self, id: RunId, name: &Name) -> Result<(), Broken> {
+        let history = self.runs.entry(id).or_default();
+        let is_untouched =
+            history.results.remove(name) == Some(None) && !history.started.contains(name);
+        let rule = "a run goes on without a member only if that has not started, and others remain";
+        require(is_untouched && !history.results.is_empty(), rule, || {
+            format!("{name} is deselected")
+        })
+    }
+
     /// Records that a handler really runs, and times out after `allowed`.
     pub(crate) fn handler_runs(
         &mut self,
@@ -159,8 +170,9 @@ impl RunRules {
         require(!awaits_restart || truth.has_restarted, rule, || {
             format!("{name} still has its old one")
         })?;
-        let rule = "a member is ok only if its handler has succeeded, or it has restarted in order";
-        let is_earned = truth.has_succeeded || (awaits_restart && truth.has_stopped_in_order);
+        let rule =
+            "a member is ok only if its handler has succeeded, or an orderly reboot has ended it";
+        let is_earned = truth.has_succeeded || (awaits_restart && truth.is_ended_by_reboot);
         require(is_earned, rule, || format!("{name} is ok"))?;
         let rule = "a member is ok only once its handler has ended or timed out";
         let is_busy = history.busy.get(name).is_some_and(|&timeout| timeout > now);
@@ -296,7 +308,7 @@ mod tests {
 
     #[test]
     fn an_unearned_success_is_found() {
-        for (awaits_restart, [has_succeeded, has_stopped_in_order, has_restarted], is_ok) in [
+        for (awaits_restart, [has_succeeded, is_ended_by_reboot, has_restarted], is_ok) in [
             (false, [true, false, false], true),
             (false, [false, true, true], false),
             (true, [true, false, false], false),
@@ -311,7 +323,7 @@ mod tests {
             };
             let truth = Truth {
                 has_succeeded,
-                has_stopped_in_order,
+                is_ended_by_reboot,
                 has_restarted,
             };
             assert_eq!(rules.success(ID, &a, truth, Time::ZERO).is_ok(), is_ok);

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
+use villein::internal::os::stdio;
 use villein_daemon::config::KeyMask;
 
 /// The first error of standard output. Nothing is written after it, so that the output has no gaps.
@@ -22,11 +23,11 @@ pub(super) struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        attempt(|| io::stdout().write_all(bytes)).map(|()| bytes.len())
+        attempt(|| stdio::stdout().write_all(bytes)).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        attempt(|| io::stdout().flush())
+        attempt(|| stdio::stdout().flush())
     }
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn attempt(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> 
 }
 
 /// Writes to standard output.
-pub(super) fn print(text: &str) {
+pub(crate) fn print(text: &str) {
     _ = Stdout.write_all(text.as_bytes());
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn key_mask() -> KeyMask {
 
 /// Writes to standard error, whose errors cannot be reported anywhere.
 pub(crate) fn complain(text: impl Display) {
-    _ = io::stderr().write_all(key_mask().apply(&text.to_string()).as_bytes());
+    _ = stdio::stderr().write_all(key_mask().apply(&text.to_string()).as_bytes());
 }
 
 /// Writes a line to standard error.

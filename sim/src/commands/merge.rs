@@ -3,13 +3,14 @@
 
 use std::cell::LazyCell;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, stdin};
+use std::io::{BufRead, BufReader, Read};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use encoding_rs_io::DecodeReaderBytes;
 use serde_json::json;
+use villein::internal::os::stdio;
 use villein_sim::search::line;
 use villein_sim::search::merge::{Gap, Merger};
 use villein_sim::search::sweep::{keep, play};
@@ -82,7 +83,7 @@ impl Merge {
         for argument in &self.files {
             for path in logs(argument).map_err(|error| unreadable(argument, &error))? {
                 let warnings = if path == Path::new("-") {
-                    merger.read("standard input", decoded(stdin()))?
+                    merger.read("standard input", decoded(stdio::stdin()))?
                 } else {
                     let file = File::open(&path).map_err(|error| unreadable(&path, &error))?;
                     merger.read(&path.display().to_string(), decoded(file))?

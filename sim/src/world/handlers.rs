@@ -23,8 +23,6 @@ use crate::scenario::HostId;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Crash,
-    /// A crash after the process has begun to leave, which its peers may take for an orderly stop.
-    CrashInLeave,
     Orderly,
 }
 
@@ -127,8 +125,10 @@ impl Handler {
     fn inherited(&self) -> Report {
         let handlers = match self.state {
             State::Supervised | State::Adopted | State::Orphaned => InheritedHandlers::Running,
-            State::Outlived | State::PoweredOff => InheritedHandlers::Ended,
-            State::Finished | State::TimedOut => InheritedHandlers::Finished(self.outcome()),
+            State::PoweredOff => InheritedHandlers::Ended,
+            State::Finished | State::Outlived | State::TimedOut => {
+                InheritedHandlers::Finished(self.outcome())
+            }
         };
         let is_orderly = self.exits.iter().all(|&exit| exit == Exit::Orderly);
         Report::RunInherited(Box::new(InheritedRun::new(self.run, is_orderly, handlers)))
@@ -136,11 +136,10 @@ impl Handler {
 
     /// Returns what has really happened, for the checks.
     pub(super) fn truth(&self) -> Truth {
-        // Without a record, the asker cannot tell which of the processes has announced its end.
-        let counted = if self.is_recorded { 1 } else { usize::MAX };
         Truth {
             has_succeeded: self.has_succeeded(),
-            has_stopped_in_order: self.exits.iter().take(counted).any(|&it| it != Exit::Crash),
+            is_ended_by_reboot: self.state == State::PoweredOff
+                && self.exits.iter().all(|&it| it == Exit::Orderly),
             has_restarted: !self.exits.is_empty(),
         }
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::internal::limits::RUN_SILENCE_MAX;
+use villein_core::internal::limits::{RESTART_WAIT_MAX, RUN_SILENCE_MAX};
 use villein_core::internal::time::scaled;
 use villein_core::run::{Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
 use villein_core::{Command, RequestId, Status, Stimulus, Time};
@@ -251,7 +251,7 @@ impl<'a> Runs<'a> {
             step,
             id: RunId(0),
             started_at: now,
-            time_limit: scaled(each, rounds, 1),
+            time_limit: scaled(each, rounds, 1) + RESTART_WAIT_MAX,
         };
         self.asked.insert((host, id), asked);
         let command = Command::Run(Box::new(run.clone()));
@@ -289,13 +289,15 @@ impl<'a> Runs<'a> {
                 self.rules.deferred(*id, &name);
                 return Ok(None);
             }
+            RunUpdate::Deselected(name) => {
+                self.rules.deselected(*id, &name)?;
+                return Ok(None);
+            }
             RunUpdate::Result(name, result) => {
                 let mut handlers = self.handlers.iter();
                 let handler = handlers.rfind(|it| it.run == *id && it.member == name);
                 if result.status == RunStatus::Ok && (handler.is_some() || !self.has_legacy_agent) {
-                    let mut truth = handler.map(Handler::truth).unwrap_or_default();
-                    // An attacker can announce the leave of a member that has crashed.
-                    truth.has_stopped_in_order |= self.scenario.has_keyed_attacker();
+                    let truth = handler.map(Handler::truth).unwrap_or_default();
                     self.rules.success(*id, &name, truth, now)?;
                 }
                 self.rules.result(*id, &name, &result, now)?;

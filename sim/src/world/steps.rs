@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use villein_core::{Activity, Command, JoinTarget, KeyRequest, Name, Status, Stimulus};
+use villein_core::{Activity, Command, JoinTarget, KeyRequest, Name, Stimulus};
 
 use crate::describe::reply::{QueryTally, ReplyLine};
 use crate::describe::words;
@@ -236,12 +236,7 @@ impl World<'_> {
 
     /// Kills a process. A host can lose its power without one, too.
     pub(crate) fn stop(&mut self, host: HostId, down: Down) {
-        let state = &self.hosts[host];
-        let exit = match state.node().map(|node| node.status(state.name())) {
-            Some(Status::Leaving | Status::Left) => Exit::CrashInLeave,
-            _ => Exit::Crash,
-        };
-        self.end_process(host, down, exit);
+        self.end_process(host, down, Exit::Crash);
         if down == Down::Power {
             self.hosts[host].recorded_queries.clear();
             self.runs.on_power_loss(host);

@@ -96,9 +96,10 @@ fn a_move_ends_running_commands_but_keeps_keys_and_tags() {
         ("1s", "tags = { nodes = 'a', set = { v = '2' } }"),
         (
             "5s",
-            "query = { nodes = 'a', name = 'unanswered', timeout = '30s' }",
+            "query = { nodes = 'a', name = 'unanswered', tags = { role = 'late' }, timeout = '30s' }",
         ),
         ("6s", "move = 'a'"),
+        ("35s", "tags = { nodes = 'c', set = { role = 'late' } }"),
     ]) + &expects(&["keys = ['first', 'second']", "tags = { a = { v = '2' } }"]);
     let (code, text) = run(
         &joined("a b c", "40s", &format!("encrypt = true\n{script}")),

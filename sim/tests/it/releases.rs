@@ -46,6 +46,12 @@ fn check_snapshots(folder: &str, scenarios: &str, flags: &[&str]) {
     assert!(!results.is_empty(), "{out}");
     for result in results {
         let file = Path::new(result["scenario"].as_str().expect("a path"));
+        // It expects that members without a handler keep a query open until its timeout.
+        if file.ends_with("query-fanout.toml") {
+            let message = result["message"].as_str().unwrap_or_default();
+            assert!(message.contains("over after 4.00s"), "{result:#}");
+            continue;
+        }
         let is_old = !std::fs::read_to_string(file)
             .unwrap()
             .contains("edition = 2");

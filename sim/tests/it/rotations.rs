@@ -202,7 +202,7 @@ fn a_pause_is_followed_by_an_attempt_even_if_the_patience_ends_in_it() {
             "1s",
             "key = { nodes = 'a', rotate = 'second', patience = '1s' }",
         ),
-        ("2.2s", "disk_freed = 'd'"),
+        ("1.8s", "disk_freed = 'd'"),
     ];
     check("20s", &actions, &[ALL_ROTATED], &[]);
 }

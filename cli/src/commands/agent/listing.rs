@@ -83,10 +83,10 @@ one that it binds. [Tags](docs/operators/tags.md) shows the format of the tags f
 ```
 
 `serf agent -check` with the same flags shows the result, and the file, flag or profile that each
-value comes from. It exits with 1 if something would prevent a start. It warns about settings
-without effect, and about event handlers that cannot run. It does not start an agent and writes no
-files. `serf agent -check-reload` checks only what SIGHUP applies, so it accepts the files of a
-running agent whose host has lost an address.
+value comes from. It exits with 1 if something would prevent a start, or if an event handler starts
+with the path of a file that cannot be executed. It warns about settings without effect. It does not
+start an agent and writes no files. `serf agent -check-reload` checks only what SIGHUP applies, so
+it accepts the files of a running agent whose host has lost an address.
 
 A key such as `mdns.interface` is in an object: `\"mdns\": { \"interface\": \"eth0\" }`. Durations are
 written as `\"1m30s\"`. A duration of 0 keeps the default, so write a negative one to get zero. For

@@ -169,6 +169,7 @@ fn run(
 /// Prints what a running agent would say about the files.
 fn check_reload(config: &AgentConfig, messages: &Messages) -> ExitCode {
     messages.show_notes(&config.notes);
+    messages.show_notes(&config::check_handlers(config));
     messages.show_notes(&config::check_warnings(config));
     match config::check_reload(config) {
         Ok(()) => ExitCode::SUCCESS,
@@ -177,7 +178,7 @@ fn check_reload(config: &AgentConfig, messages: &Messages) -> ExitCode {
 }
 
 /// Prints the settings with their origins, what will fail on this host, and what would prevent a
-/// start. Fails only for the latter.
+/// start. Fails for the latter, and for an event handler that cannot run.
 fn check_start(
     config: AgentConfig,
     plan: &StartPlan,
@@ -185,6 +186,7 @@ fn check_start(
     messages: &Messages,
 ) -> ExitCode {
     let node = config::check_node(&config, plan);
+    let mut problems = config::check_handlers(&config);
     let mut warnings = config::check_warnings(&config);
     if let Ok(chosen) = &node {
         warnings.extend(config::check_reachable(&config, plan, chosen.as_ref()));
@@ -219,7 +221,7 @@ fn check_start(
     }
     ui::print(listing::listing(&settings, &origins, checked.profile));
     messages.show_notes(&warnings);
-    let problems = config::check_host(&settings, &checked.start_join, plan);
+    problems.extend(config::check_host(&settings, &checked.start_join, plan));
     for problem in &problems {
         messages.show(Level::Err, problem);
     }

@@ -47,7 +47,10 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
         Some((first, words)) if first == AGENT => {
             // The demo holds the other end of standard input, so the agent ends with it.
             std::thread::spawn(|| {
-                let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+                let _ = std::io::copy(
+                    &mut villein::internal::os::stdio::stdin(),
+                    &mut std::io::sink(),
+                );
                 std::process::exit(1);
             });
             agent::run_command(words)

@@ -1,7 +1,8 @@
 //! Reads a key from standard input, because every local user can see a command line.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _};
 
+use villein::internal::os::stdio;
 use villein_core::Key;
 use villein_core::internal::saved_text::decode;
 
@@ -25,7 +26,7 @@ pub(super) fn key_of(value: &[u8]) -> Result<Vec<u8>, ErrorMessage> {
 }
 
 fn read() -> Result<String, String> {
-    let mut input = io::stdin().lock().take(BYTES_MAX);
+    let mut input = BufReader::new(stdio::stdin()).take(BYTES_MAX);
     let mut bytes = Vec::new();
     let read = if io::stdin().is_terminal() {
         ui::complain("Enter the key:");

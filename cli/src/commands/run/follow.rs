@@ -204,6 +204,7 @@ impl<'a> Follower<'a> {
             RunRecord::Started(name) => printer.on_start(name.as_bytes()),
             RunRecord::Restarting(name, result) => printer.on_restarting(name.as_bytes(), result),
             RunRecord::Deferred(name) => printer.on_deferred(name.as_bytes()),
+            RunRecord::Deselected(name) => printer.report.results.deselect(name.as_bytes()),
             RunRecord::Latecomer(name) => {
                 printer.report.results.joined.push(name.as_bytes().to_vec())
             }

@@ -25,17 +25,18 @@ mod stdout;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::io::{self, Read as _};
+use std::io::Read as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
+use villein::internal::os::stdio;
 use villein_core::internal::go::duration;
 use villein_core::internal::limits::RUN_PAYLOAD_BYTES_MAX;
 use villein_core::internal::time::nanos;
 use villein_core::run::{Amount, Run, RunError};
-use villein_core::{Name, Status};
+use villein_core::{Contact, Name, Status};
 use villein_daemon::config::tag_pair;
 use villein_daemon::rpc_protocol::texts::KnownError;
 use villein_daemon::rpc_protocol::{self as rpc, RunSelection};
@@ -46,7 +47,7 @@ use self::printer::{Format, Printer};
 use self::report::{RunReport, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
-use crate::client::explain::warn_without_contact;
+use crate::client::explain::{contact, warn_about_contact};
 use crate::client::selection::{SelectionArgs, is_unknown_tag};
 use crate::client::{report_error, stopwatch};
 use crate::error::{ErrorMessage, Hint};
@@ -70,7 +71,7 @@ use crate::{args, mistakes, ui};
 #[command(
     after_help = "serf run uptime\nserf run -node='web[01-30],db1' reload\n\
                         serf run -tag role=web -batch=10% -max-errors=1 deploy v42\n\
-                        serf run -batch=1 -wait-for-restart=10m -pause=30s reboot"
+                        serf run -wait-for-restart=10m -pause=30s reboot"
 )]
 pub(crate) struct RunArgs {
     /// Output format: text, json, or jsonl for one line per result as it arrives
@@ -78,7 +79,7 @@ pub(crate) struct RunArgs {
     format: String,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Run on at most this many members at once, such as 5, or 10% of the live ones (default all)
+    /// Run on at most this many members at once, such as 5, or 10% of the live ones (default all, or 1 with -wait-for-restart)
     #[arg(long, value_name = "NUMBER")]
     batch: Option<Amount>,
     /// With -batch, start no more members after more errors than this, such as 1 or 5% (default 0)
@@ -133,7 +134,12 @@ fn execute(words: &[OsString]) -> Result<u8, ErrorMessage> {
     let mut run = args.request(handler, &members).map_err(usage)?;
 
     let mut client = Client::connect(&args.rpc)?;
-    warn_without_contact(&mut client).map_err(not_started)?;
+    let stats = client.stats_if_allowed().map_err(not_started)?;
+    // An agent that is joining refuses the run, and says why.
+    let contact = stats.and_then(|it| contact(&it));
+    warn_about_contact(
+        contact.filter(|&it| run.dry_run || run.nodes.is_some() || it != Contact::Joining),
+    );
     // A valid range such as `n1..2` may also be a member's name, which takes precedence.
     if members.is_empty() && args.selection.is_ambiguous() {
         let members = client.members().map_err(not_started)?;
@@ -288,12 +294,13 @@ impl<'a> Handler<'a> {
 impl RunArgs {
     /// Fails for a flag that has no effect without `-batch`.
     fn check_batch(&self) -> Result<(), String> {
-        if self.max_errors.is_some() && self.batch.is_none() {
+        let has_batch = self.batch.is_some() || self.wait_for_restart.is_some();
+        if self.max_errors.is_some() && !has_batch {
             return Err(
                 "-max-errors needs -batch, because otherwise all members start at once".into(),
             );
         }
-        if self.pause.is_some() && self.batch.is_none() && self.wait_for_restart.is_none() {
+        if self.pause.is_some() && !has_batch {
             return Err("-pause needs -batch, because otherwise all members start at once".into());
         }
         Ok(())
@@ -319,6 +326,7 @@ impl RunArgs {
         }
         run.timeout = duration(self.timeout);
         run.wait_for_restart = self.wait_for_restart.map(duration);
+        run.apply_default_batch();
         run.pause = duration(self.pause.unwrap_or(0));
         // A wrong flag is reported before the command waits for standard input.
         run.check().map_err(|error| error.to_string())?;
@@ -348,7 +356,7 @@ impl RunArgs {
 /// Reads standard input, up to one byte beyond the limit.
 fn read_payload() -> Result<Box<[u8]>, String> {
     let mut payload = Vec::new();
-    let mut input = io::stdin().take(RUN_PAYLOAD_BYTES_MAX as u64 + 1);
+    let mut input = stdio::stdin().take(RUN_PAYLOAD_BYTES_MAX as u64 + 1);
     let read = input.read_to_end(&mut payload);
     read.map_err(|error| format!("cannot read the payload: {error}"))?;
     // The report's `Retry:` command repeats the `-`, but not the pipe before it. Pasted as it is,

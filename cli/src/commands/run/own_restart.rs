@@ -72,7 +72,6 @@ fn answer(selection: &RunSelection, run_id: &[u8]) -> ProcessAnswer {
     let run = selection.inherited.iter().find(|it| it.id == run_id);
     ProcessAnswer {
         id: u64::from_str_radix(&id, 16).unwrap_or_default(),
-        can_adopt: true,
         run: run.and_then(|it| it.read_run()),
     }
 }
@@ -106,7 +105,6 @@ impl OwnRestart {
     /// timeout.
     pub(super) fn begin(&mut self, handlers: Option<RunResult>, remaining: Duration, stop: Stop) {
         let now = self.now();
-        self.restart.on_running();
         if stop != Stop::Unannounced {
             self.restart.on_announced_end(now);
         }

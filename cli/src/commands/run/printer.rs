@@ -7,6 +7,7 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::time::{Duration, Instant};
 
 use villein::internal::os::errors::os_error;
+use villein::internal::os::stdio;
 use villein_core::internal::go::duration::GoDuration;
 use villein_core::internal::ranges;
 use villein_core::run::{Run, RunResult, RunStatus};
@@ -190,7 +191,10 @@ impl<'a> Printer<'a> {
 
     pub(super) fn on_deferred(&mut self, name: &[u8]) {
         self.report.results.defer(name);
-        self.trace(name, "has left, and goes last");
+        self.say(&format!(
+            "{} has left, and goes last if it is back within a minute",
+            shown(name)
+        ));
     }
 
     pub(super) fn on_interrupted(&mut self, name: &[u8]) {
@@ -243,7 +247,9 @@ impl<'a> Printer<'a> {
                 self.say(&format!("Summary so far:\n{}", self.report.footer()));
             }
             Format::Json => {
-                _ = buffered(io::stderr(), |out| json::write_document(&self.report, out))
+                _ = buffered(stdio::stderr(), |out| {
+                    json::write_document(&self.report, out)
+                })
             }
             Format::JsonLines => (),
         }
@@ -292,7 +298,7 @@ impl<'a> Printer<'a> {
                 write_error(&error)
             ));
         }
-        _ = buffered(io::stderr(), |out| write(&self.report, out));
+        _ = buffered(stdio::stderr(), |out| write(&self.report, out));
     }
 
     /// Prints a line of `-verbose`.
@@ -310,7 +316,7 @@ impl<'a> Printer<'a> {
     /// Prints a line to standard error.
     pub(super) fn say(&mut self, line: &str) {
         self.clear_progress();
-        _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+        _ = stdio::stderr().write_all(format!("{line}\n").as_bytes());
     }
 
     pub(super) fn show_progress(&mut self) {
@@ -321,7 +327,7 @@ impl<'a> Printer<'a> {
             progress.is_visible = true;
             // Wrapping is off meanwhile, because only the last row of a line can be rewritten.
             let line = format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", self.report.results.progress());
-            _ = io::stderr().write_all(line.as_bytes());
+            _ = stdio::stderr().write_all(line.as_bytes());
         }
     }
 
@@ -330,7 +336,7 @@ impl<'a> Printer<'a> {
             && progress.is_visible
         {
             progress.is_visible = false;
-            _ = write!(io::stderr(), "\r\x1b[K");
+            _ = write!(stdio::stderr(), "\r\x1b[K");
         }
     }
 }

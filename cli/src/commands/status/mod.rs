@@ -12,7 +12,6 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
-use villein_core::Status;
 use villein_core::internal::ranges::fold;
 
 use self::print::Printer;
@@ -42,9 +41,9 @@ use crate::{args, ui};
 #[command(override_usage = "serf status [options]")]
 #[command(after_help = "serf status\nserf status -status=failed\n\
                         serf status -watch -node='web[01-30]'\n\
-                        serf status -tag role=web -status=alive -format=ip")]
+                        serf status -tag role=web -format=ip")]
 pub(crate) struct StatusArgs {
-    /// Output format: text, json, or ip for one IP address per line
+    /// Output format: text, json, or ip for the IP address of each live member
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: String,
     #[command(flatten)]
@@ -99,8 +98,9 @@ fn execute(words: &[OsString]) -> Result<(), ErrorMessage> {
             )));
         }
     };
-    let statuses = statuses(args.status.as_deref()).map_err(usage)?;
-    let has_statuses = !statuses.is_empty();
+    // Scripts connect to these addresses.
+    let default_status = (format == Format::Ip).then_some("alive");
+    let statuses = statuses(args.status.as_deref().or(default_status)).map_err(usage)?;
     let selection = Selection::new(args.selection, &args.rpc).map_err(usage)?;
     let mut poller = Poller::new(selection, statuses, format != Format::Ip);
     let mut client = Client::connect(&args.rpc)?;
@@ -118,10 +118,6 @@ fn execute(words: &[OsString]) -> Result<(), ErrorMessage> {
     }
     if format != Format::Text {
         warn_about_contact(view.contact);
-    }
-    let is_gone = |row: &view::Row| row.member.read_status() != Status::Alive;
-    if format == Format::Ip && !has_statuses && view.rows.iter().any(is_gone) {
-        ui::warn("some of these members are not alive. To leave them out, add -status=alive");
     }
     match format {
         Format::Text => ui::print_exact(Printer::new().table(&view, None)),

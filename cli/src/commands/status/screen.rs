@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use console::Term;
+use villein::internal::os::stdio;
 use villein_daemon::json::escape;
 
 use super::Format;
@@ -74,9 +75,8 @@ impl Screen {
         }
         frame.extend(END_FRAME.as_bytes());
         // A closed terminal ends the process by its signal.
-        let _ = io::stdout()
-            .write_all(&frame)
-            .and_then(|()| io::stdout().flush());
+        let mut out = stdio::stdout();
+        _ = out.write_all(&frame).and_then(|()| out.flush());
         self.drawn = text;
     }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use villein::internal::os::threads::{self, DEFAULT_STACK_BYTES};
+use villein_core::internal::limits::PING_TIMEOUT_MAX;
 use villein_core::internal::msgpack::Value;
 use villein_core::{Status, Time};
 use villein_daemon::rpc_protocol::texts::{KnownError, read_status};
@@ -34,6 +35,11 @@ use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, bytes_field};
 const MEMBER_EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
 /// How often events are read while the reply to a ping is awaited.
 const EVENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest silence on the connection for pings. A proxy or a firewall would drop an idle one, which would
+/// show only when a member fails.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+/// A later reply to a ping means that its connection is lost.
+const PING_REPLY_MAX: Duration = PING_TIMEOUT_MAX.saturating_add(crate::rpc::TIMEOUT);
 /// How long after the start the log says why there is no list yet.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
@@ -75,6 +81,9 @@ struct Session {
     client: Client,
     /// An agent serves the requests of a connection in turn, and a ping can take seconds.
     pinger: Client,
+    pinged_at: Time,
+    /// Set if the last ping is a round of the roster. The others only keep the connection alive.
+    is_round: bool,
     agent_name: Name,
 }
 
@@ -146,6 +155,8 @@ impl Observer {
         Ok(Session {
             client,
             pinger,
+            pinged_at: self.clock.now(),
+            is_round: false,
             agent_name,
         })
     }
@@ -191,21 +202,30 @@ impl Observer {
         let mut pruned = BTreeSet::new();
         while self.clock.now() < next_read {
             let now = self.clock.now();
-            if self.roster.next_ping().is_some_and(|at| at <= now) {
-                let nodes = self.roster.start_ping(now);
-                session.pinger.post(&Request::Ping { nodes });
+            if session.pinger.unanswered() == 0 {
+                self.ping_if_due(session, now);
             }
-            let next_ping = self.roster.next_ping().unwrap_or(Time::MAX);
-            let mut wait = next_read.min(next_ping).since(now);
             // The thread can block on only one connection. While a ping is unanswered, it blocks on
             // that one, and only polls the other for events.
-            if session.pinger.unanswered() > 0 {
-                let reply = session.pinger.ping_reply(wait.min(EVENT_CHECK_INTERVAL))?;
-                if let Some(answered) = reply {
-                    self.roster.on_answers(answered);
-                    next_read = now;
+            let mut wait = Duration::ZERO;
+            if session.pinger.unanswered() == 0 {
+                let next_round = self.roster.next_ping().unwrap_or(Time::MAX);
+                let next_ping = next_round.min(session.pinged_at + KEEP_ALIVE_INTERVAL);
+                wait = next_read.min(next_ping).since(now);
+            } else {
+                match session
+                    .pinger
+                    .ping_reply(next_read.since(now).min(EVENT_CHECK_INTERVAL))?
+                {
+                    Some(answered) if session.is_round => {
+                        self.roster.on_answers(answered);
+                        next_read = now;
+                    }
+                    None if now > session.pinged_at + PING_REPLY_MAX => {
+                        return Err(session.pinger.silent());
+                    }
+                    Some(_) | None => {}
                 }
-                wait = Duration::ZERO;
             }
             while let Some(event) = session.client.next_event(wait)? {
                 wait = Duration::ZERO;
@@ -214,6 +234,20 @@ impl Observer {
             }
         }
         Ok(pruned)
+    }
+
+    /// Starts the roster's next round, or pings nobody if the connection has been silent for long.
+    fn ping_if_due(&mut self, session: &mut Session, now: Time) {
+        let is_round = self.roster.next_ping().is_some_and(|at| at <= now);
+        let nodes = if is_round {
+            self.roster.start_ping(now)
+        } else if now >= session.pinged_at + KEEP_ALIVE_INTERVAL {
+            Vec::new()
+        } else {
+            return;
+        };
+        (session.pinged_at, session.is_round) = (now, is_round);
+        session.pinger.post(&Request::Ping { nodes });
     }
 
     /// Converts an entry of the agent's list. Returns `None` if it has no valid address.

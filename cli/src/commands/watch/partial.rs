@@ -1,182 +1,157 @@
-//! Finds the changes that can be installed if the whole list is rejected.
+//! Finds the members that can be installed if the whole list fails.
 //!
 //! One member with `port=80800` makes the check fail, and must not keep a drained server in the
-//! file. The check does not say who is at fault. So the changes since the installed list are tried
-//! in ever smaller groups, on top of those that were accepted.
+//! file. The check does not say who is at fault. So the members are tried in ever smaller groups, on
+//! top of those that were accepted. The first group is all but the members that were rejected before.
 //!
 //! # Invariants
 //!
-//! - The result has been rendered and checked as it is.
-//! - A member whose change is not accepted keeps its installed entry, or stays out if it has none.
-//! - Nobody is blamed unless the template and the check work. The installed list shows that by
-//!   passing. A new watcher has none, and a typo in the part for one service would look as if all of
-//!   its members were bad. So there, each part of the template that a rejected member needs must
-//!   also print something for an accepted one. For a single member its lines suffice, so that the
-//!   only backup can be left out.
-//! - A search for a first list gives up if [`CHECKS_MAX`] checks have accepted nobody, which is the case if
-//!   about the first two dozen members all fail.
+//! - The result has only current entries, and has been rendered and checked as it is.
+//! - Nobody is blamed unless the template and the check work for other members.
+//! - A member that is in the file is left out only after it has failed on its own. New members may have to wait
+//!   for the next search, so that they delay no drain.
+//! - A search gives up if [`CHECKS_MAX`] checks have accepted nobody, which is the case if about the first
+//!   two dozen members all fail.
+//! - If the oldest rejection no longer holds, the cause may have been a common one, so all are tried again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::internal::ranges::natural_order;
 
-use super::member::{Member, Name, names};
+use super::member::{Member, Name};
 use super::rules::Rules;
-use super::template::{Part, RenderError, Rendering};
+use super::template::Rendering;
 use crate::client::stopwatch;
 
-/// Outputs that one search checks. One bad member among 1,000 changes takes about 20.
+/// Checks after which a search stops, unless it has yet to decide about a member that is in the file. One bad
+/// member among 1,000 takes about 20.
 const CHECKS_MAX: usize = 48;
-/// How long a search goes on after it has decided a change. The next retry continues it.
+/// How long a search goes on for new members. The next retry continues it.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// What is wanted for a name. `None` removes the member.
-type Change = (Name, Option<Member>);
-
-/// The changes that were rejected on their own, each with the reason.
+/// The members that have failed on their own, each with the reason. The oldest rejection is first.
 #[derive(Default)]
-pub(super) struct Rejected(pub(super) Vec<(Change, String)>);
+pub(super) struct Rejected(pub(super) Vec<(Member, String)>);
 
 impl Rejected {
-    /// Returns the installed list with those changes that are accepted, and notes the others.
+    /// Returns those of the `wanted` members that are accepted, and notes the others.
     pub(super) fn search(
         &mut self,
         rules: &Rules<'_>,
         wanted: &[Member],
         mut check: impl FnMut(&Arc<[u8]>) -> Result<(), String>,
     ) -> Option<Rendering> {
-        let (renderer, installed) = (rules.renderer, rules.installed);
-        let mut list = installed.unwrap_or_default().to_vec();
-        let mut groups = Some(self.changes_to_try(&list, wanted)).filter(|it| !it.is_empty())?;
-        groups.extend(installed.map(|_| Vec::new()));
-        let (mut accepted, mut rejected, mut may_pass_now) = (None, Vec::new(), false);
-        let (began, mut checks, mut left_out) = (stopwatch(), 0, Vec::new());
+        let installed = by_name(rules.installed.unwrap_or_default());
+        // A new watcher does not know who is in the file.
+        let is_listed = |it: &Member| rules.installed.is_none() || installed.contains_key(&it.name);
+        let mut groups = self.groups(wanted);
+        let mut doubted = Vec::from_iter(self.0.iter().map(|(member, _)| member.clone()));
+        let (mut accepted, mut rejected) = (None::<Rendering>, Vec::new());
+        let (mut left_out, mut may_pass_now, mut has_progress) = (Vec::new(), false, false);
+        let (began, mut checks) = (stopwatch(), 0);
         while let Some(mut group) = groups.pop() {
-            let mut rendering = rules.render(&with_changes(&list, &group));
-            if let (Err(_), [(_, Some(member))]) = (&rendering.output, &group[..]) {
-                rendering = drained_by_deletion(rules, &list, member).unwrap_or(rendering);
-            }
+            let before = accepted.iter().flat_map(|it| &it.members);
+            let mut list = Vec::from_iter(before.chain(&group).cloned());
+            list.sort_by_cached_key(|member| natural_order(&member.name));
+            let mut rendering = rules.render(&list);
             checks += usize::from(rendering.output.is_ok());
-            let parts = || Some(renderer.printing_parts(&rendering.members));
-            let verdict = match rendering.output.clone() {
-                Ok(output) => check(&output).map_err(|reason| (reason, parts())),
-                Err(RenderError::Unexplained(reason, part)) => {
-                    Err((reason, part.map(|it| [it].into())))
-                }
-                Err(RenderError::Mistake(reason)) if installed.is_some() => Err((reason, None)),
-                Err(RenderError::Mistake(_)) => return None,
-            };
+            let verdict = rendering.output.clone().and_then(|it| check(&it));
+            has_progress |= (verdict.is_ok() || group.len() == 1) && !group.iter().all(is_listed);
             match (verdict, group.len()) {
                 (Ok(()), _) => {
+                    if doubted.first() == group.first() && doubted.len() > 1 {
+                        groups.insert(0, mem::take(&mut doubted).split_off(1));
+                    }
                     left_out.append(&mut rendering.left_out);
-                    (list, accepted) = (rendering.members.clone(), Some(rendering));
                     may_pass_now = !rejected.is_empty();
+                    accepted = Some(rendering);
                 }
-                (Err(_), 0) => return None,
-                (Err((reason, parts)), 1) => rejected.push((group.remove(0), reason, parts)),
-                (Err(_), len) => groups.extend([group.split_off(len / 2), group]),
+                (Err(reason), 1) => rejected.push((group.remove(0), reason)),
+                (Err(_), _) => groups.extend(split(group, &installed)),
             }
-            let has_progress = |old| list != old && !names(&list).is_disjoint(&names(wanted));
-            // A first list must be complete, or it would drop members from an existing file.
-            let time_max = match installed {
-                None if accepted.is_some() => None,
-                Some(old) if !rejected.is_empty() || has_progress(old) => Some(PROGRESS_TIME_MAX),
-                Some(_) => Some(Duration::MAX),
-                None => Some(rules.timeout),
+            // Everybody may need a member that was rejected before, such as a new primary.
+            if groups.is_empty() && accepted.is_none() && doubted.len() > 1 {
+                groups.push(mem::take(&mut doubted).split_off(1));
+            }
+            // A member may need a later one, as a replica needs its primary.
+            if groups.is_empty() && mem::take(&mut may_pass_now) {
+                groups.push(rejected.drain(..).map(|(member, _)| member).collect());
+            }
+            let is_over = |limit| checks >= CHECKS_MAX || began.elapsed() > limit;
+            let Some(part) = &accepted else {
+                if is_over(rules.timeout) {
+                    break;
+                }
+                continue;
             };
-            if time_max.is_some_and(|max| checks >= CHECKS_MAX || began.elapsed() > max) {
+            let undecided = groups.iter().flatten();
+            let mut undecided =
+                undecided.chain(rejected.iter().map(|it| &it.0).filter(|_| may_pass_now));
+            // A part of less than half would not be installed, and so the next search would repeat this one.
+            let can_wait = has_progress && part.members.len() * 2 >= rules.selected.len();
+            if can_wait && is_over(PROGRESS_TIME_MAX) && !undecided.any(is_listed) {
                 break;
             }
-            // A change may need a later one, as a replica needs its primary.
-            if groups.is_empty() && mem::take(&mut may_pass_now) {
-                groups.push(rejected.drain(..).map(|(change, ..)| change).collect());
+        }
+        let Some(mut accepted) = accepted else {
+            // Otherwise the next search would repeat this one.
+            if !self.0.is_empty() {
+                self.0.rotate_left(1);
             }
-        }
-        let mut accepted = accepted?;
-        accepted.left_out = left_out;
-        let printing = renderer.printing_parts(&accepted.members);
-        let works = |part: &Part| {
-            let is_alike =
-                |it: &Part| it.overlaps(*part) || rejected.len() == 1 && it.line == part.line;
-            printing.iter().any(is_alike)
-        };
-        let mut suspects = rejected.iter().map(|(.., parts)| parts.as_ref());
-        // The check may also have broken during the search.
-        if installed.is_none()
-            && !(suspects.all(|it| it.is_some_and(|parts: &BTreeSet<_>| parts.iter().all(works)))
-                && check(accepted.output.as_ref().ok()?).is_ok())
-        {
             return None;
+        };
+        accepted.left_out = left_out;
+        // The check may have broken during the search.
+        if rejected.iter().any(|(member, _)| is_listed(member)) {
+            check(accepted.output.as_ref().ok()?).ok()?;
         }
-        let mut pending = BTreeMap::from_iter(changes(&list, wanted));
-        for ((name, _), ..) in &rejected {
-            pending.remove(name);
-        }
-        self.0.retain(|((name, _), _)| pending.contains_key(name));
-        let rejected = rejected.into_iter().map(|(change, why, _)| (change, why));
-        self.0.extend(rejected);
+        let listed = by_name(&accepted.members);
+        let is_decided =
+            |name| listed.contains_key(name) || rejected.iter().any(|it| it.0.name == *name);
+        let older = Vec::from_iter(self.0.iter().filter(|it| !is_decided(&it.0.name)).cloned());
+        self.0 = [older, rejected].concat();
         Some(accepted)
     }
 
-    /// Returns the new changes, the rejected removals, and the change that was rejected longest ago.
-    /// With all rejected ones, each drain would wait for their checks. New removals are a group of
-    /// their own, which is last, and so tried first.
-    fn changes_to_try(&mut self, installed: &[Member], wanted: &[Member]) -> Vec<Vec<Change>> {
-        let mut new = BTreeMap::from_iter(changes(installed, wanted));
-        self.0
-            .retain(|((name, it), _)| new.get(name) == Some(it) && new.remove(name).is_some());
-        let (removals, mut others): (Vec<_>, Vec<_>) =
-            new.into_iter().partition(|it| it.1.is_none());
-        others.sort_by_cached_key(|(name, _)| natural_order(name));
-        let mut old = self.0.iter().map(|(change, _)| change.clone());
-        others.extend(
-            old.next()
-                .into_iter()
-                .chain(old.filter(|it| it.1.is_none())),
-        );
-        [others, removals]
-            .into_iter()
-            .filter(|it| !it.is_empty())
-            .collect()
+    /// Returns the groups to try, the first one last. Of the rejected members that have not changed, only the
+    /// oldest gets another turn, or each drain would wait for all their checks.
+    fn groups(&mut self, wanted: &[Member]) -> Vec<Vec<Member>> {
+        let mut untried = by_name(wanted);
+        self.0.retain(|(it, _)| {
+            untried.get(&it.name) == Some(&it) && untried.remove(&it.name).is_some()
+        });
+        let others = wanted.iter().filter(|it| untried.contains_key(&it.name));
+        let oldest = Vec::from_iter(self.0.first().map(|(member, _)| member.clone()));
+        let groups = [oldest, others.cloned().collect()].into_iter();
+        groups.filter(|it| !it.is_empty()).collect()
     }
 }
 
-/// Returns the rendering without `member`, if the tags that it has deleted suffice to leave it out.
-/// A bad value of another tag can fail the template before that asks for a deleted one.
-fn drained_by_deletion(rules: &Rules<'_>, list: &[Member], member: &Member) -> Option<Rendering> {
-    let index = list.iter().position(|it| it.name == member.name)?;
-    let mut trial = list.to_vec();
-    trial[index]
-        .tags
-        .retain(|key, _| member.tags.contains_key(key));
-    if trial[index] == list[index] {
-        return None;
+/// Divides a group that has failed, the most promising part last: into new, changed and unchanged members, or
+/// else into halves.
+fn split(group: Vec<Member>, installed: &BTreeMap<&Name, &Member>) -> Vec<Vec<Member>> {
+    let (mut new, mut changed, mut unchanged) = (Vec::new(), Vec::new(), Vec::new());
+    for member in group {
+        match installed.get(&member.name) {
+            None => new.push(member),
+            Some(old) if **old == member => unchanged.push(member),
+            Some(_) => changed.push(member),
+        }
     }
-    let rendering = rules.render(&trial);
-    let is_left_out = !names(&rendering.members).contains(&member.name);
-    is_left_out.then_some(rendering)
+    let mut parts = vec![new, changed, unchanged];
+    parts.retain(|it| !it.is_empty());
+    if let [whole] = &mut parts[..] {
+        let second_half = whole.split_off(whole.len() / 2);
+        parts.insert(0, second_half);
+    }
+    parts
 }
 
-/// Returns the changes that turn one list into another.
-fn changes(installed: &[Member], wanted: &[Member]) -> Vec<Change> {
-    let mut removed = BTreeMap::from_iter(installed.iter().map(|it| (&it.name, it)));
-    let changed = wanted
-        .iter()
-        .filter(|it| removed.remove(&it.name) != Some(it));
-    let changed = Vec::from_iter(changed.map(|it| (it.name.clone(), Some(it.clone()))));
-    let removed = removed.into_keys().map(|name| (name.clone(), None));
-    removed.chain(changed).collect()
-}
-
-fn with_changes(list: &[Member], changes: &[Change]) -> Vec<Member> {
-    let mut members = BTreeMap::from_iter(list.iter().map(|it| (&it.name, Some(it))));
-    members.extend(changes.iter().map(|(name, member)| (name, member.as_ref())));
-    let mut list = Vec::from_iter(members.into_values().flatten().cloned());
-    list.sort_by_cached_key(|member| natural_order(&member.name));
-    list
+fn by_name(list: &[Member]) -> BTreeMap<&Name, &Member> {
+    list.iter().map(|member| (&member.name, member)).collect()
 }
 
 #[cfg(test)]

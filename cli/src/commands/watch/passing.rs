@@ -15,7 +15,7 @@ pub(super) fn is_failing(member: &Member) -> bool {
     member.health == Some(Health::Failing)
 }
 
-/// Returns `true` if a member of `list` is passing. Its entry there may be an old one.
+/// Returns `true` if a member of `list` is passing.
 pub(super) fn has_passing(selected: &[Member], list: &[Member]) -> bool {
     let listed = names(list);
     let counts = |it: &Member| it.health == Some(Health::Passing) && listed.contains(&it.name);

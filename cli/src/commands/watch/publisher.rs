@@ -4,7 +4,7 @@
 //! Whatever fails leaves the installed output in place, and the `Schedule` retries the step. The
 //! command always gets the installed output, never a newer one that the check has not accepted.
 //!
-//! If the wanted list is rejected, those of its changes that are accepted are installed
+//! If the wanted list is rejected, those of its members that are accepted are installed
 //! (`rules.rs`), and the step still counts as failed.
 
 use std::collections::BTreeSet;
@@ -22,14 +22,14 @@ use super::passing::{self, is_failing};
 use super::rules::Rules;
 use super::schedule::{Due, Schedule, Step};
 use super::target::{CheckOutput, Target};
-use super::template::{LEFT_OUT, RenderError, Renderer, Rendering};
+use super::template::{LEFT_OUT, Renderer, Rendering};
 use super::{Clock, Error, Level, log};
 use crate::client::countdown::Countdown;
 use crate::commands::check::tag::CheckTag;
 
-/// The time between searches for a first list to install. Without an installed list, a broken check
+/// The pause after a search that has found nothing to install, unless the list changes. A broken check
 /// or template shows only after many checks.
-const FIRST_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+const SEARCH_PAUSE: Duration = Duration::from_secs(30);
 
 /// Turns lists into outputs and runs.
 pub(super) struct Publisher {
@@ -46,7 +46,7 @@ pub(super) struct Publisher {
     /// What this process has installed last.
     installed: Option<Rendering>,
     rejected: Rejected,
-    /// When the wanted list may be searched for a first part to install.
+    /// When the wanted list may be searched for a part to install.
     next_search: Time,
     logged: BTreeSet<Notice>,
 }
@@ -158,7 +158,11 @@ impl Publisher {
 
     fn reload(&mut self) {
         match self.new_renderer().map(|it| self.renderer = it) {
-            Ok(()) => log(Level::Info, "Reloaded"),
+            Ok(()) => {
+                // The verdicts were about the old template.
+                self.rejected = Rejected::default();
+                log(Level::Info, "Reloaded");
+            }
             Err(error) => log(Level::Err, format!("Keeping the old template: {error}")),
         }
     }
@@ -230,19 +234,14 @@ impl Publisher {
             return Ok(());
         };
         let wanted = self.rules().wanted();
-        let error = match &wanted.output {
-            Err(RenderError::Mistake(message)) if self.installed.is_none() => Some(message.clone()),
-            _ if wanted.members.is_empty() && !list.is_empty() => {
-                Some("every member is left out".into())
-            }
-            _ => None,
-        };
+        let is_lost = wanted.members.is_empty() && !list.is_empty();
         self.wanted = Some(wanted);
-        if error.is_some() {
+        if is_lost {
             self.log_notices(None);
             self.wanted = None;
+            return Err("every member is left out".into());
         }
-        error.map_or(Ok(()), Err)
+        Ok(())
     }
 
     /// Logs what is new about the `accepted` list, or else about the installed one.
@@ -253,12 +252,8 @@ impl Publisher {
         let renderings = self.wanted.iter().chain(accepted);
         let left_out = renderings.flat_map(|it| it.left_out.clone());
         let mut present = BTreeSet::from_iter(hidden.chain(left_out));
-        let listed = names(list);
-        for ((name, _), reason) in &self.rejected.0 {
-            let kept = listed
-                .contains(name)
-                .then_some("Keeping the installed entry of");
-            present.insert((kept.unwrap_or(LEFT_OUT), reason.clone(), name.clone()));
+        for (member, reason) in &self.rejected.0 {
+            present.insert((LEFT_OUT, reason.clone(), member.name.clone()));
         }
         if let Some(tag) = &self.passing {
             present.extend(passing::notices(tag, selected, list));
@@ -289,24 +284,24 @@ impl Publisher {
         let result = match wanted.output.clone() {
             Ok(output) if self.is_installed(&output) => Ok(()),
             Ok(output) => self.target.check(&output, CheckOutput::Shown),
-            Err(error) => Err(error.into_message()),
+            Err(error) => Err(error),
         };
         let accepted = if result.is_ok() {
             self.rejected = Rejected::default();
             Some(wanted)
-        } else if self.installed.is_none() && self.clock.now() < self.next_search {
+        } else if self.clock.now() < self.next_search {
             None
         } else {
-            self.next_search = self.clock.now() + FIRST_SEARCH_INTERVAL;
-            self.accepted_part(&wanted.members)
+            let part = self.accepted_part(&wanted.members);
+            if part.is_none() {
+                self.next_search = self.clock.now() + SEARCH_PAUSE;
+            }
+            part
         };
         self.log_notices(accepted.as_ref());
         if let Some(accepted) = accepted.filter(|_| !self.mailbox.must_stop()) {
-            let rules = self.rules();
-            if rules.installed.is_none() && accepted.members.len() < rules.selected.len() {
-                let existing = self.target.content().unwrap_or_default();
-                rules.require_half(&existing, &accepted, &self.mailbox.missing())?;
-            }
+            self.rules()
+                .require_half(&accepted.members, &self.mailbox.missing())?;
             let output = accepted.output.as_ref().ok();
             if let Some(output) = output.filter(|it| !self.is_installed(it)) {
                 self.target.write(output)?;

@@ -15,6 +15,7 @@ use villein::internal::files::durable::{replace_shared, write_like, written_file
 use villein::internal::os::bounded;
 use villein::internal::os::console::escape_lines;
 use villein::internal::os::errors::os_error;
+use villein::internal::os::stdio;
 use villein_daemon::subprocess::{self, Runner};
 use villein_daemon::sys::{self, Access, files};
 
@@ -67,7 +68,7 @@ impl Target {
     }
 
     /// Reads the file, if there is one that a watcher may have written.
-    pub(super) fn content(&self) -> Option<Vec<u8>> {
+    fn content(&self) -> Option<Vec<u8>> {
         let file = files::open_to_read(self.file.as_ref()?).ok()?;
         bounded::read_open(&file, OUTPUT_BYTES_MAX).ok()
     }
@@ -162,8 +163,8 @@ fn validate_file(path: &Path, template: Option<&Path>) -> Result<(), String> {
 }
 
 fn print(output: &[u8]) -> Result<(), String> {
-    let mut stdout = io::stdout().lock();
-    let written = if stdout.is_terminal() {
+    let mut stdout = stdio::stdout();
+    let written = if io::stdout().is_terminal() {
         stdout.write_all(&escape_lines(output))
     } else {
         stdout.write_all(output)

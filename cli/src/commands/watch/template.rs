@@ -8,12 +8,10 @@
 
 mod blame;
 mod jinja;
-mod selector;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,48 +32,13 @@ pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// The start of the notice about a member that an output lacks.
 pub(super) const LEFT_OUT: &str = "Left out";
 
-/// A piece of the template's text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part {
-    pub(super) line: usize,
-    start: usize,
-    end: usize,
-}
-
-impl Part {
-    const fn new(line: usize, Range { start, end }: Range<usize>) -> Self {
-        Self { line, start, end }
-    }
-
-    pub(super) const fn overlaps(self, other: Self) -> bool {
-        self.start < other.end && other.start < self.end
-    }
-}
-
 /// The result of rendering a list.
 #[derive(Clone)]
 pub(super) struct Rendering {
-    pub(super) output: Result<Arc<[u8]>, RenderError>,
+    pub(super) output: Result<Arc<[u8]>, String>,
     /// The list without those that are left out.
     pub(super) members: Vec<Member>,
     pub(super) left_out: Vec<Notice>,
-}
-
-/// Why there is no output.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum RenderError {
-    /// The template is wrong.
-    Mistake(String),
-    /// The template or the list may be wrong. If this part prints something for other members, the
-    /// template works there.
-    Unexplained(String, Option<Part>),
-}
-
-impl RenderError {
-    pub(super) fn into_message(self) -> String {
-        let (Self::Mistake(message) | Self::Unexplained(message, _)) = self;
-        message
-    }
 }
 
 /// The format of the output.
@@ -111,9 +74,8 @@ impl Renderer {
         }
     }
 
-    /// Renders those of `list` that can be rendered. It is a part of all `selected` members, and
-    /// `old` is the installed list.
-    pub(super) fn render(&self, list: &[Member], selected: &[Member], old: &[Member]) -> Rendering {
+    /// Renders those of `list` that can be rendered. It is a part of all `selected` members.
+    pub(super) fn render(&self, list: &[Member], selected: &[Member]) -> Rendering {
         let (mut members, odd): (Vec<_>, Vec<_>) =
             list.iter().cloned().partition(|it| is_plain(&it.name));
         let rule = "a name may have only ASCII letters, digits and ._-:/@+";
@@ -121,8 +83,8 @@ impl Renderer {
             Vec::from_iter(odd.into_iter().map(|it| (LEFT_OUT, rule.into(), it.name)));
         let output = if let Self::Template(_, template) = self {
             let mut search = search(template, &members, selected);
-            let output = search.render(old);
-            for (index, (_, reason)) in search.blamed.into_iter().rev().filter(|_| output.is_ok()) {
+            let output = search.render();
+            for (index, reason) in search.blamed.into_iter().rev().filter(|_| output.is_ok()) {
                 left_out.push((LEFT_OUT, reason, members.remove(index).name));
             }
             output.map(Arc::from)
@@ -137,14 +99,6 @@ impl Renderer {
         }
     }
 
-    /// Returns the parts of the template that print something for a list that can be rendered.
-    pub(super) fn printing_parts(&self, list: &[Member]) -> BTreeSet<Part> {
-        let Self::Template(_, template) = self else {
-            return BTreeSet::new();
-        };
-        template.printing_parts(search(template, list, list).variables(BTreeMap::new()).0)
-    }
-
     /// Renders `list`. Fails if that loses a member that the `old` template has `installed`, apart
     /// from those that are `missing`.
     pub(super) fn require_members(
@@ -155,8 +109,8 @@ impl Renderer {
         selected: &[Member],
         missing: &BTreeSet<Name>,
     ) -> Result<Rendering, String> {
-        let new = self.render(list, selected, &[]);
-        let new_words = words(&new.output.clone().map_err(RenderError::into_message)?);
+        let new = self.render(list, selected);
+        let new_words = words(&new.output.clone()?);
         let old_words = words(installed.output.as_deref().unwrap_or_default());
         for member in list.iter().filter(|it| !missing.contains(&it.name)) {
             let name = lossy(&member.name);
@@ -190,7 +144,7 @@ impl Renderer {
         }
         // The template may print only a tag, so find out what it prints without the member.
         let others = Vec::from_iter(list.iter().filter(|it| it.name != member.name).cloned());
-        let Ok(output) = self.render(&others, selected, &[]).output else {
+        let Ok(output) = self.render(&others, selected).output else {
             return true;
         };
         // Count the words, because a total such as `members | length` changes with any member.

@@ -1,7 +1,9 @@
 //! The progress of a scan or a test of links, on standard error if that is a terminal.
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::time::{Duration, Instant};
+
+use villein::internal::os::stdio;
 
 use crate::client::stopwatch;
 use crate::ui;
@@ -25,7 +27,7 @@ impl Progress {
 
     pub(super) fn show(&mut self, done: usize, all: usize, what: &str) {
         if self.began.elapsed() >= PROGRESS_AFTER && ui::can_show_progress() {
-            _ = write!(io::stderr(), "\r{done} of {all} {what}\x1b[K");
+            _ = write!(stdio::stderr(), "\r{done} of {all} {what}\x1b[K");
             self.is_shown = true;
         }
     }
@@ -34,7 +36,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_shown {
-            _ = write!(io::stderr(), "\r\x1b[K");
+            _ = write!(stdio::stderr(), "\r\x1b[K");
         }
     }
 }

@@ -94,7 +94,9 @@ fn a_failed_reload_is_an_error_until_the_next_one_succeeds() {
     let expect_gauge = |value: u8| {
         let line = format!("\nserf_agent_agent_reload_successful {value}\n");
         poll(|| get(&agent, "/metrics").1, |page| page.contains(&line)).unwrap();
-        assert_eq!(agent.ask(&["health"]).contains("reload failed"), value == 0);
+        let health = agent.run(&["health"]);
+        assert_eq!(health.stdout.contains("reload failed"), value == 0);
+        assert_eq!(health.code, Some(i32::from(value == 0)));
     };
     expect_gauge(1);
     let long_tags = format!(r#"{{"tags": {{"a": "{:0600}"}}}}"#, 0);

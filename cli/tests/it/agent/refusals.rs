@@ -189,21 +189,24 @@ fn a_check_finds_what_the_start_refuses_and_changes_nothing() {
 }
 
 #[test]
+fn a_check_fails_for_a_handler_that_cannot_run_but_lets_a_reload_pass() {
+    let (bind, folder) = (format!("-bind={}", net!().ip(11)), Folder::new());
+    for script in ["/nosuch/x".to_owned(), folder.write("x.sh", "#!/bin/sh\n")] {
+        let problem = format!("'event_handlers': '{script}' cannot be executed: ");
+        for (flag, code) in [("-check", 1), ("-check-reload", 0)] {
+            let run = serf(&["agent", flag, &bind, "-event-handler", &script]);
+            assert!(
+                run.code == Some(code) && run.stdout.contains(&problem),
+                "{run}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_check_warns_about_what_does_not_prevent_a_start() {
     let net = net!();
-    let folder = Folder::new();
-    let script = folder.write("x.sh", "#!/bin/sh\n");
     for (flag, value, warning) in [
-        (
-            "-event-handler",
-            "/nosuch/x".to_owned(),
-            "'event_handlers': '/nosuch/x' cannot be executed: ",
-        ),
-        (
-            "-event-handler",
-            script.clone(),
-            &*format!("'event_handlers': '{script}' cannot be executed: "),
-        ),
         (
             "-tags-file",
             "/nosuch/t.json".to_owned(),
@@ -242,7 +245,7 @@ fn a_check_shows_warnings_and_the_file_of_a_value_that_equals_the_default() {
         "-config-file",
         &file,
     ]);
-    assert_eq!(run.code, Some(0), "{}", run.stdout);
+    assert_eq!(run.code, Some(1), "{}", run.stdout);
     let row = run
         .stdout
         .lines()
@@ -275,7 +278,13 @@ fn a_foreign_snapshot_is_refused_and_kept() {
 fn one_path_for_two_files_is_refused() {
     let folder = Folder::new();
     let path = folder.path("state");
-    for other in ["state", "./state", "state.handlers", "state.new"] {
+    for other in [
+        "state",
+        "./state",
+        "state.handlers",
+        "state.exits",
+        "state.new",
+    ] {
         let run = agent(&["-snapshot", &path, "-tags-file", &folder.path(other)]);
         let problem = "'snapshot_path' and 'tags_file' would both use";
         assert!(

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 use villein_core::internal::wire::Message;
-use villein_testing::{Folder, wait_until};
+use villein_testing::{Folder, Value, map, text, wait_until};
 
 use crate::support::attacker::{Attacker, accused, addr};
 use crate::support::process::{Agent, Net, Process, children};
@@ -36,7 +36,14 @@ fn outlast(two: &Agent, timeout: &str) {
 fn a_waiting_response_counts_although_its_query_has_timed_out() {
     let folder = blocked();
     let [one, two] = pair(net!(), &folder, &format!("{}; echo done", deploy(&folder)));
-    let query = spawn(&one, &["query", "-node=n2", "-timeout=15s", "deploy"]);
+    // The command would give up on an agent that is frozen for this long.
+    let mut client = one.client();
+    let body = map([
+        ("FilterNodes", Value::Array(vec![text("n2")])),
+        ("Name", text("deploy")),
+        ("Timeout", Value::Uint(15_000_000_000)),
+    ]);
+    let query = client.subscribe("query", Some(body));
     wait_for_start(&folder, "n2\n");
     stop(&one.process);
     // The agent reacts to the offer of a run, which must not fire its timers either.
@@ -45,8 +52,8 @@ fn a_waiting_response_counts_although_its_query_has_timed_out() {
     unblock(&folder);
     outlast(&two, "-timeout=15s");
     one.process.signal(Signal::CONT);
-    let text = query.end_with(0);
-    assert!(text.contains("Response from 'n2': done"), "{text}");
+    let record = client.record(query);
+    assert_eq!(record.field("Type"), &text("response"), "{record:?}");
 }
 
 #[test]

@@ -161,40 +161,50 @@ fn the_next_host_waits_for_an_upgrade_and_the_reboot_after_it() {
     // This gives the asker time to see the new process.
     assert_eq!(run(&one.agent, &["-node=n2", "-timeout=3s", "deploy"]).0, 3);
     unblock(&folder);
-    two.wait_for_log("Its exit code is unknown");
+    two.wait_for_log("has ended with exit code 0");
     let _two = two.restart_after(Signal::INT, || assert_eq!(folder.read("started"), "n2\n"));
     three.wait_for_log("ended: ok");
     let _three = three.restart(Signal::TERM);
-    let wanted = "== n2: ok, restarted before the handler finished, so its exit code is unknown\n\
+    let wanted = "== n2: ok, output lost: the agent restarted\n\
                   == n3: ok\n2 members: 2 ok";
     assert_eq!(report(command), (0, wanted.into()));
 }
 
 #[test]
-fn a_crash_during_the_handler_stops_the_rollout() {
-    let folder = blocked();
-    let [one, two, _three] = three_hosts(net!(), &folder);
-    let command = spawn(&one.agent, &ROLLOUT);
-    two.wait_for_record(&folder);
-    let _two = two.restart(Signal::KILL);
-    let (code, text) = report(command);
-    let wanted =
-        "== n2: unknown, it restarted without an orderly stop, as after a crash\n== n3: skipped";
-    assert!(code == 3 && text.starts_with(wanted), "{text}");
+fn a_handler_that_fails_after_the_restart_stops_the_rollout() {
+    side_by_side([Signal::TERM, Signal::KILL], |signal| {
+        let folder = blocked();
+        let failing = format!("{}; exit 7", deploy(&folder));
+        let net = net!();
+        let hosts = [1, 2, 3].map(|number| Host::start(net, number, &folder, &[&failing]));
+        wait_for_members(
+            hosts.iter().map(|it| &it.agent),
+            "n1 alive, n2 alive, n3 alive",
+        );
+        let [one, two, _three] = hosts;
+        let command = spawn(
+            &one.agent,
+            &["run", "-exclude=n1", "-wait-for-restart=1m", "deploy"],
+        );
+        two.wait_for_record(&folder);
+        let _two = two.restart(signal);
+        unblock(&folder);
+        let (code, text) = report(command);
+        assert!(
+            code == 2 && text.starts_with("== n2: failed, exit 7"),
+            "{text}"
+        );
+        assert_eq!(folder.read("started"), "n2\n");
+    });
 }
 
 #[test]
 fn the_asking_agent_follows_the_same_rules() {
-    let adopted = "ok, restarted before the handler finished, so its exit code is unknown\n";
+    let adopted = "ok, output lost: the agent restarted\n";
     let cases = [
         (Signal::TERM, "-timeout=1m", 0, adopted),
         (Signal::TERM, "-timeout=5s", 2, "timeout"),
-        (
-            Signal::KILL,
-            "-timeout=1m",
-            3,
-            "unknown, it restarted without",
-        ),
+        (Signal::KILL, "-timeout=1m", 0, adopted),
     ];
     side_by_side(cases, |(signal, timeout, code, wanted)| {
         let folder = blocked();

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use villein_testing::{Folder, side_by_side};
 
-use crate::support::process::{Agent, original, three, wait_for_members};
+use crate::support::process::{Agent, three, wait_for_members};
 
 #[track_caller]
 fn wait_for_contact(agent: &Agent, state: &str) {
@@ -233,31 +233,20 @@ fn a_restarted_agent_lists_the_failed_member_and_runs_no_handler_for_it() {
 }
 
 #[test]
-fn health_does_not_vouch_for_the_handlers_of_an_agent_that_cannot_tell() {
-    let Some(program) = original() else { return };
-    let agent = Agent::start_program(program, net!(), 11, "n1", &[]);
-    let run = agent.run(&["health", "-check-handlers"]);
-    assert!(
-        run.code == Some(3) && run.stdout.contains("needs a Villein agent"),
-        "{run}"
-    );
-}
-
-#[test]
-fn health_warns_on_request_until_a_failed_member_handler_succeeds() {
+fn health_warns_until_a_failed_member_handler_succeeds() {
     let folder = Folder::new();
     let member = format!(
         "-event-handler=member-join,member-update=test -e {}",
         folder.path("ok")
     );
     let agent = Agent::start(net!(), 11, "n1", &[&member, "-event-handler=user=false"]);
-    let check = |agent: &Agent| agent.run(&["health", "-check-handlers"]).stdout;
+    let check = |agent: &Agent| agent.run(&["health"]).stdout;
     let line = agent.wait_until("WARNING", check, |it| it.starts_with("WARNING"));
     assert!(
         line.contains("'test -e ") && line.contains("(member-join: exit status 1)"),
         "{line}"
     );
-    assert!(agent.ask(&["health"]).starts_with("OK"));
+    assert_eq!(agent.run(&["health", "-check-handlers"]).code, Some(1));
 
     folder.write("ok", "");
     agent.ask(&["event", "fails"]);

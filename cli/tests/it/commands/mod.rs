@@ -3,6 +3,7 @@
 mod basics;
 mod client;
 mod demo;
+mod lost_agent;
 mod lost_output;
 mod mistakes;
 mod monitor;

@@ -108,10 +108,17 @@ fn filters_of_a_query_that_cannot_match_are_explained() {
 }
 
 #[test]
-fn a_query_ends_with_what_it_has_when_the_agent_goes_away_or_speaks_for_nobody() {
+fn a_query_ends_with_what_it_has_when_the_agent_is_done_or_speaks_for_nobody() {
     let begun = "Query 'x' dispatched\nAck from 'a'\n";
     let (run, _) = against(
-        vec![query(3, &[("ack", "a", ""), ("response", "a", "p\n\n")])],
+        vec![query(
+            3,
+            &[
+                ("ack", "a", ""),
+                ("response", "a", "p\n\n"),
+                ("done", "", ""),
+            ],
+        )],
         &["query", "x"],
     );
     assert_eq!(
@@ -296,7 +303,7 @@ fn reachability(records: &[(&str, &str, &str)], words: &[&str]) -> crate::suppor
     let (run, bodies) = against(
         vec![
             Step::body("members", fake_agent::members(members)),
-            query(3, records),
+            query(3, &[records, &[("done", "", "")]].concat()),
         ],
         words,
     );

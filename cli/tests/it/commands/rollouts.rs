@@ -329,7 +329,13 @@ fn an_asking_agent_whose_peers_have_left_may_return_alone() {
     wait_for_start(&folder, "n2\n");
     let command = spawn(
         &one,
-        &["run", "-format=jsonl", "-wait-for-restart=20s", "deploy"],
+        &[
+            "run",
+            "-format=jsonl",
+            "-max-errors=1",
+            "-wait-for-restart=20s",
+            "deploy",
+        ],
     );
     command.output.wait_for("selection");
     two.process.signal(Signal::INT);

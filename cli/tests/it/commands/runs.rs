@@ -273,6 +273,8 @@ fn a_dry_run_and_an_empty_selection_send_nothing() {
     let [one, _two, three] = three(net!(), &[&deploy(&folder), "-tag", "role=web"]);
     three.ask(&["leave"]);
     one.wait_for_members("n1 alive, n2 alive, n3 left");
+    // Otherwise runs would wait for it.
+    one.ask(&["force-leave", "n3"]);
     assert_eq!(
         one.run(&["run", "-dry-run", "-tag", "role=w.*", "deploy"])
             .stdout,
@@ -297,6 +299,8 @@ fn a_member_that_has_left_is_listed_and_is_unreachable_if_named() {
     let [one, _two, three] = three(net!(), &["-event-handler=query:x=true"]);
     three.ask(&["leave"]);
     one.wait_for_members("n1 alive, n2 alive, n3 left");
+    // Otherwise runs would wait for it.
+    one.ask(&["force-leave", "n3"]);
     let wanted = "== n2: ok\nNot selected, because they have left: n3\n1 member: 1 ok";
     assert_eq!(run(&one, &["-exclude=n1", "x"]), (0, wanted.into()));
     assert_eq!(json(&one, &["x"])["left"].to_string(), r#"["n3"]"#);

@@ -71,6 +71,21 @@ fn status_selects_like_run_and_succeeds_without_a_match() {
 }
 
 #[test]
+fn addresses_are_those_of_live_members_unless_a_status_is_named() {
+    let [one, two, gone] = three(net!(), &[]);
+    gone.ask(&["leave"]);
+    one.wait_for_members("n1 alive, n2 alive, n3 left");
+    assert_eq!(
+        one.ask(&["status", "-format=ip"]),
+        format!("{}\n{}\n", one.ip, two.ip)
+    );
+    assert_eq!(
+        one.ask(&["status", "-format=ip", "-status=left"]).trim(),
+        gone.ip
+    );
+}
+
+#[test]
 fn an_odd_name_wins_over_a_range() {
     let net = net!();
     let one = Agent::start(net, 11, "x[a]", &[]);

@@ -4,8 +4,12 @@ mod balancer;
 mod check;
 mod mistakes;
 
-use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, thread};
 
 use rustix::process::Signal;
 use villein_testing::{Folder, Value, map, poll, text, wait_until};
@@ -357,6 +361,36 @@ fn an_agent_that_lacks_ping_or_needs_a_token_ends_the_watcher() {
         );
         assert!(!fs::exists(folder.path("list")).unwrap());
     }
+}
+
+#[test]
+fn the_connection_for_pings_is_not_left_idle() {
+    let site = Site::new(net!());
+    let _web1 = site.web(1);
+    // The watcher opens the connection for pings first. The proxy counts the reads on it.
+    let listener = TcpListener::bind((site.lb.ip.as_str(), 0)).unwrap();
+    let address = listener.local_addr().unwrap();
+    let requests = Arc::new(AtomicUsize::new(0));
+    let (counted, rpc_addr) = (Arc::clone(&requests), site.lb.rpc_addr.clone());
+    thread::spawn(move || {
+        for counter in [counted, Arc::default()] {
+            let (mut client, _) = listener.accept().unwrap();
+            let mut agent = TcpStream::connect(&rpc_addr).unwrap();
+            let (mut from, mut to) = (agent.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from, &mut to));
+            thread::spawn(move || {
+                let mut buffer = [0; 4096];
+                while let Ok(len @ 1..) = client.read(&mut buffer) {
+                    counter.fetch_add(1, Ordering::Relaxed);
+                    _ = agent.write_all(&buffer[..len]);
+                }
+            });
+        }
+    });
+    let _watcher = site.watch(&format!("-rpc-addr={address} -grace=0 {LIST}"));
+    site.wait_for("list", "web1 ");
+    let before = requests.load(Ordering::Relaxed);
+    wait_until(|| requests.load(Ordering::Relaxed) >= before + 3);
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Serf {
                 }
             }
 
-            Report::Decline(query) => self.queries.responder.decline(query),
+            Report::Decline(query) => self.queries.decline(ctx, query, self.contacts.contact()),
             Report::PauseResponses(query) => delivery.set_paused(ctx, query, true),
             Report::ResumeResponses(query) => delivery.set_paused(ctx, query, false),
 

@@ -1,5 +1,8 @@
 //! Carries the requests and responses of `keys/` as internal queries.
 //!
+//! An operation that starts at once is sent directly to each member, ahead of gossip. Its retry and operations
+//! that had to queue are only gossiped.
+//!
 //! Invariants:
 //! - Operations run one at a time, in the order of their commands, and each gets one reply.
 //! - An operation ends only after all of its queries, so a late response cannot count for the next
@@ -21,6 +24,7 @@ use crate::base::types::Name;
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::keys::payload::write_request;
 use crate::serf::keys::responder::{self, Change, Handled, KeyQuery, KeyTask};
+use crate::serf::transport::direct::Direct;
 use crate::state::ctx::Ctx;
 use crate::state::query_queue::default_timeout;
 use crate::state::timer::Timer;
@@ -32,6 +36,7 @@ impl Queries {
     pub(in crate::serf) fn queue_key_operation(
         &mut self,
         ctx: &mut Ctx<'_>,
+        direct: &mut Direct,
         id: RequestId,
         request: KeyRequest,
     ) {
@@ -41,12 +46,12 @@ impl Queries {
         }
         self.key_operations
             .push_back(KeyOperation::new(id, request, ctx.now));
-        self.start_next_key_operation(ctx);
+        self.start_next_key_operation(ctx, Some(direct));
     }
 
     /// Starts the first queued operation, unless it is in progress. An operation whose query cannot
     /// be sent fails, and the next takes its place.
-    fn start_next_key_operation(&mut self, ctx: &mut Ctx<'_>) {
+    fn start_next_key_operation(&mut self, ctx: &mut Ctx<'_>, mut direct: Option<&mut Direct>) {
         while let Some(operation) = self.key_operations.front_mut() {
             if operation.is_started {
                 return;
@@ -56,7 +61,7 @@ impl Queries {
             // Arm the timer first. On a node without peers, sending the query can already end the
             // operation, which disarms the timer.
             ctx.arm_in(Timer::KeyRetry, timeout / 2);
-            match self.send_key_query(ctx, timeout, Vec::new()) {
+            match self.send_key_query(ctx, direct.take(), timeout, Vec::new()) {
                 Ok(()) => return,
                 Err(error) => {
                     ctx.timers.disarm(Timer::KeyRetry);
@@ -71,6 +76,7 @@ impl Queries {
     fn send_key_query(
         &mut self,
         ctx: &mut Ctx<'_>,
+        direct: Option<&mut Direct>,
         timeout: Duration,
         filters: Vec<Filter>,
     ) -> Result<(), CommandError> {
@@ -85,10 +91,10 @@ impl Queries {
             KeyRequest::Status => (internal::LIST_KEYS, responder::ASK_FOR_STATUS),
         };
         let question = internal::question(name, write_request(key), filters);
-        // Count the query first, because it can end before `start_internal` returns.
+        // Count the query first, because it can end before `start` returns.
         operation.running_queries = operation.running_queries.saturating_add(1);
         operation.has_retried = !question.filters.is_empty();
-        let asked = self.start_internal(ctx, Owner::Keys, question, timeout);
+        let asked = self.start(ctx, direct, Owner::Keys, question, timeout);
         if asked.is_err()
             && let Some(operation) = self.key_operations.front_mut()
         {
@@ -102,7 +108,7 @@ impl Queries {
         let Some((left, filter)) = self.key_operations.front().and_then(|it| it.retry(ctx)) else {
             return;
         };
-        if let Err(error) = self.send_key_query(ctx, left, [filter].into()) {
+        if let Err(error) = self.send_key_query(ctx, None, left, [filter].into()) {
             ctx.log(Log::InternalQueryFailed(
                 b"keys".as_slice().into(),
                 error.to_string(),
@@ -155,7 +161,7 @@ impl Queries {
         if let Some(operation) = self.key_operations.pop_front() {
             operation.finish(ctx);
         }
-        self.start_next_key_operation(ctx);
+        self.start_next_key_operation(ctx, None);
     }
 }
 

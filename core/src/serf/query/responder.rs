@@ -291,7 +291,7 @@ impl Responder {
     }
 
     /// Records that the application will not respond to a query.
-    pub(in crate::serf) fn decline(&mut self, key: QueryKey) {
+    pub(super) fn decline(&mut self, key: QueryKey) {
         self.open.set_declined(key);
     }
 

@@ -64,9 +64,6 @@ struct Accepted {
     /// When the run expires. At that time, a `Running` run ends as `unknown`, and any other run is
     /// dropped. `None` while the driver's handlers run, because the driver enforces their timeout.
     expires: Option<Time>,
-    /// Set if the asker waits for a restart. It is then told of the start at once, because the
-    /// handlers may stop this process before the next poll.
-    is_watched: bool,
     /// Polls before this time were sent while the result was on its way.
     crossed_until: Time,
 }
@@ -180,6 +177,7 @@ impl Offers {
         // one, because it checks the same limits (`Run::check`).
         if is_run_name(&name) && payload.len() <= limits::RUN_PAYLOAD_BYTES_MAX {
             let offer = RunOffer {
+                awaits_restart: false,
                 id,
                 from,
                 ltime,
@@ -208,7 +206,8 @@ impl Offers {
         };
         if let State::Ready = run.state {
             run.start(ctx, timeout, has_handlers);
-            if run.is_watched {
+            // The handlers may stop this process before the next poll.
+            if run.offer.awaits_restart {
                 run.report(ctx, net);
             }
         } else if ctx.now >= run.crossed_until {
@@ -238,7 +237,6 @@ impl Offers {
             // fresh entropy into this generator.
             nonce: Nonce(ctx.rng.next_u64(Purpose::Nonce)),
             state: State::Queued,
-            is_watched: false,
             crossed_until: Time::ZERO,
         });
         if !self.has_handlers {
@@ -281,7 +279,7 @@ impl Offers {
             return;
         }
         for run in &mut self.accepted {
-            run.is_watched |= poll_key(run.offer.id) == key;
+            run.offer.awaits_restart |= poll_key(run.offer.id) == key;
         }
         let run = self.inherited.iter().find(|it| poll_key(it.id) == key);
         let answer = Control::Process {
@@ -290,6 +288,13 @@ impl Offers {
             run: run.cloned().map(Box::new),
         };
         net.send_answer(ctx, from, answer.query(ctx, net.clock()));
+    }
+
+    /// Records that one of this node's own runs waits for its restart. Other askers show that by a poll.
+    pub(super) fn await_own_restart(&mut self, id: RunId) {
+        for run in &mut self.accepted {
+            run.offer.awaits_restart |= run.offer.id == id;
+        }
     }
 
     pub(in crate::serf) fn set_blocker(&mut self, mut handler: String) {

@@ -52,6 +52,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::Reply;
 use crate::api::config::{DeliveryConfig, SwimConfig};
+use crate::api::contact::Contact;
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::run::{Run, RunError, RunId, RunUpdate};
@@ -109,18 +110,24 @@ impl Runs {
         ctx: &mut Ctx<'_>,
         net: &Transport<'_>,
         request: RequestId,
-        run: Run,
+        mut run: Run,
     ) {
+        run.apply_default_batch();
         let is_full = self.asked.len() >= limits::RUNS_ASKED_MAX;
         // If the limit of runs is reached, the new run replaces the oldest abandoned run, whose
         // results are only logged.
         let abandoned = self.asked.iter().position(|it| it.shared.request.is_none());
         let selection = if !ctx.is_member() {
             Err(RunError::NotMember)
+        } else if net.contacts.contact() == Contact::Joining && !run.dry_run && run.nodes.is_none()
+        {
+            // An unknown name is an error, so a run on named members cannot miss any.
+            Err(RunError::Joining)
         } else if is_full && abandoned.is_none() {
             Err(RunError::Busy)
         } else {
-            run.check().and_then(|()| select::select(ctx, &run))
+            run.check()
+                .and_then(|()| select::select(ctx, net.contacts, &run))
         };
         let Selection { members, left } = match selection {
             Ok(selection) => selection,
@@ -145,7 +152,8 @@ impl Runs {
         if is_full && let Some(oldest) = abandoned {
             self.asked.remove(oldest);
         }
-        self.asked.push(Asking::new(ctx, request, id, run, members));
+        self.asked
+            .push(Asking::new(ctx, net, request, id, run, members));
     }
 
     /// Returns the run that `request` started, unless the run is over or abandoned.
@@ -201,11 +209,14 @@ impl Runs {
 
     fn on_message(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, envelope: Envelope) {
         let Envelope { from, id, message } = envelope;
+        let run = self.asked.iter_mut().find(|run| run.shared.id == id);
         if !message.is_for_asker() {
+            if run.is_some_and(|it| it.shared.run.wait_for_restart.is_some()) {
+                self.offers.await_own_restart(id);
+            }
             self.offers.on_message(ctx, net, id, from, message);
             return;
         }
-        let run = self.asked.iter_mut().find(|run| run.shared.id == id);
         match run.filter(|run| run.awaits(&from)) {
             Some(run) => run.step(ctx, net, &from, |it, env| it.on_message(env, message)),
             // No run awaits this member, so no confirmation will follow. Release the member, which

@@ -19,9 +19,8 @@
 //! Invariants:
 //! - The old id is requested after `Ready` and before the confirmation, so an earlier restart never
 //!   counts.
-//! - Unless the handlers have reported success, a member is `ok` only if they have started and each
-//!   process since has stopped in order. The inherited run says so. Without one, the stop must have
-//!   been announced.
+//! - A member is `ok` only if its handlers have succeeded or are *excused*: the inherited run says
+//!   [`InheritedHandlers::Ended`], and that each process since their start has stopped in order.
 //! - A member is `ok` only if the same new process has answered before and after the last stage,
 //!   both times while the member was listed as alive.
 //!
@@ -34,7 +33,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
-use crate::api::phrases::{Killed, Signal};
 use crate::api::run::{InheritedHandlers, InheritedRun, Run, RunId, RunResult, RunStatus};
 use crate::base::go::duration::GoDuration;
 use crate::base::lamport::LamportTime;
@@ -70,22 +68,7 @@ pub(super) fn is_poll_key(key: QueryKey) -> bool {
 /// Returns `true` if a restart may follow this result: the handler has succeeded, or was killed by
 /// a signal that a shutdown sends.
 pub(super) fn may_follow(result: &RunResult) -> bool {
-    result.status == RunStatus::Ok
-        || (result.status == RunStatus::Failed && has_shutdown_signal(result))
-}
-
-fn has_shutdown_signal(result: &RunResult) -> bool {
-    // If the signal hit a child of the shell, the shell exits with 128 plus its number.
-    if matches!(result.exit_code, Some(129 | 130 | 137 | 143)) {
-        return true;
-    }
-    matches!(
-        Killed::read(&result.reason),
-        Some(Killed {
-            signal: Signal::Hangup | Signal::Interrupt | Signal::Kill | Signal::Terminate,
-            has_dumped_core: false,
-        })
-    )
+    result.status == RunStatus::Ok || result.has_shutdown_signal()
 }
 
 /// A member's answer to a poll for its process id.
@@ -93,8 +76,7 @@ fn has_shutdown_signal(result: &RunResult) -> bool {
 pub struct ProcessAnswer {
     /// The id of the process.
     pub id: u64,
-    /// Unset for a program without handlers.
-    pub can_adopt: bool,
+
     /// What the process has inherited of the run.
     pub run: Option<InheritedRun>,
 }
@@ -102,11 +84,7 @@ pub struct ProcessAnswer {
 impl ProcessAnswer {
     /// Returns the answer of a process that says nothing about handlers.
     pub(in crate::serf) const fn only_id(id: u64) -> Self {
-        Self {
-            id,
-            can_adopt: false,
-            run: None,
-        }
+        Self { id, run: None }
     }
 }
 
@@ -121,13 +99,10 @@ pub struct Restart {
     current: Process,
     /// The id of the process before it, whose answers may still be on their way.
     previous: Option<u64>,
-    /// Set once the member has said that the handlers are running.
-    has_started: bool,
-    /// Set if they are known to have ended before the stop began. A restart that interrupts them
+    /// Set if the handlers are known to have ended before the stop began. A restart that interrupts them
     /// is not the one that their last step may ask for.
     has_ended_first: bool,
-    /// How their end was awaited without their result.
-    awaited: Awaited,
+
     /// The result of the handlers, if it is known.
     handlers: Option<RunResult>,
     /// The time by which the handlers time out. `None` once they are known to have ended.
@@ -143,16 +118,8 @@ enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Awaited {
-    No,
-    ByAdoption,
-    UntilTimeout,
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Process {
     id: u64,
-    can_adopt: bool,
     first_answer: Time,
     has_announced_end: bool,
 }
@@ -161,7 +128,6 @@ impl Process {
     const fn new(now: Time, answer: &ProcessAnswer) -> Self {
         Self {
             id: answer.id,
-            can_adopt: answer.can_adopt,
             first_answer: now,
             has_announced_end: false,
         }
@@ -177,17 +143,10 @@ impl Restart {
             stage: Stage::Old { since: now },
             current: Process::new(now, old),
             previous: None,
-            has_started: false,
             has_ended_first: false,
-            awaited: Awaited::No,
             handlers: None,
             busy_until: None,
         }
-    }
-
-    /// Records that the handlers are running.
-    pub const fn on_running(&mut self) {
-        self.has_started = true;
     }
 
     /// Records that the member has announced its stop or its leave at this time.
@@ -200,7 +159,6 @@ impl Restart {
     pub fn begin_after(&mut self, now: Time, handlers: RunResult, is_leaving: bool) {
         self.has_ended_first = !is_leaving;
         self.stage = Stage::Old { since: now };
-        self.has_started = true;
         self.handlers = Some(handlers);
     }
 
@@ -251,10 +209,7 @@ impl Restart {
     /// Takes over what a process knows about the handlers.
     fn learn(&mut self, handlers: &InheritedHandlers) {
         match handlers {
-            InheritedHandlers::Running => self.awaited = Awaited::ByAdoption,
-            InheritedHandlers::Ended => {
-                (self.awaited, self.busy_until) = (Awaited::ByAdoption, None)
-            }
+            InheritedHandlers::Ended => self.busy_until = None,
             InheritedHandlers::Finished(result) if self.handlers.is_none() => {
                 let mut result = result.clone();
                 result.limit();
@@ -263,7 +218,7 @@ impl Restart {
                 self.busy_until.take_if(|_| result.has_ended());
                 self.handlers = Some(result);
             }
-            InheritedHandlers::Finished(_) => (),
+            InheritedHandlers::Running | InheritedHandlers::Finished(_) => (),
         }
     }
 
@@ -272,40 +227,41 @@ impl Restart {
     fn on_new_process(&mut self, now: Time, answer: &ProcessAnswer) -> Option<RunResult> {
         let old = core::mem::replace(&mut self.current, Process::new(now, answer));
         self.previous = Some(old.id);
-        let (doubt, has_succeeded) = (self.doubt(old, answer), self.has_succeeded());
+        let is_orderly = answer
+            .run
+            .as_ref()
+            .map_or(old.has_announced_end, |it| it.is_orderly);
         let is_in_grace = matches!(self.stage, Stage::Grace { .. });
-        if self.is_pausing() || (is_in_grace && has_succeeded && doubt.is_some()) {
+        if self.is_pausing() || (is_in_grace && !is_orderly) {
             return Some(self.result(RunStatus::Failed, "it restarted again during the pause"));
         }
-        if let Some(doubt) = doubt.filter(|_| !has_succeeded) {
-            let unknown = self.result(RunStatus::Unknown, doubt);
-            return Some(self.handlers.clone().unwrap_or(unknown));
+        if let Some(result) = self.rejection(answer, is_orderly) {
+            return Some(result);
         }
         // Handlers that were killed have not reached their last step.
         if is_in_grace || self.has_ended_first || self.failure().is_some() {
             let until = now + self.pause;
             self.stage = Stage::Pause { until };
-            return None;
+        } else {
+            self.stage = Stage::Adopted;
         }
-        // An agent that could adopt handlers, but has no record of them, is awaited until they time
-        // out. A program without handlers never has a record, so that wait would be in vain.
-        if answer.run.is_none() && !(old.can_adopt && answer.can_adopt) {
-            self.busy_until = None;
-        }
-        self.stage = Stage::Adopted;
         None
     }
 
-    /// Returns why a restart cannot stand in for the handlers' success, if it cannot.
-    const fn doubt(&self, old: Process, answer: &ProcessAnswer) -> Option<&'static str> {
-        const CRASHED: &str = "it restarted without an orderly stop, as after a crash";
-        match &answer.run {
-            Some(run) if run.is_orderly => None,
-            Some(_) => Some(CRASHED),
-            None if !old.has_announced_end => Some(CRASHED),
-            None if !self.has_started => Some("it restarted, and may not have started the handler"),
-            None => None,
+    /// Returns the result of a member whose handlers have not succeeded, are not excused, and no longer run.
+    fn rejection(&self, answer: &ProcessAnswer, is_orderly: bool) -> Option<RunResult> {
+        let handlers = answer.run.as_ref().map(|it| &it.handlers);
+        let is_excused = is_orderly && handlers == Some(&InheritedHandlers::Ended);
+        let is_running = self.handlers.is_none() && handlers == Some(&InheritedHandlers::Running);
+        if self.has_succeeded() || is_excused || is_running {
+            return None;
         }
+        let reason = match is_orderly {
+            true => "it restarted, and has no record of the handler",
+            false => "it restarted without an orderly stop, as after a crash",
+        };
+        let unknown = self.result(RunStatus::Unknown, reason);
+        Some(self.handlers.clone().unwrap_or(unknown))
     }
 
     /// Handles an answer of the process that got the confirmation.
@@ -322,33 +278,29 @@ impl Restart {
     }
 
     fn while_adopted(&mut self, now: Time, answer: &ProcessAnswer) -> Option<RunResult> {
-        if let Some(busy_until) = self.busy_until {
-            if answer.run.is_some() {
-                // The process may have started after the timeout, and only then ends the handlers.
-                let limit = busy_until.max(self.current.first_answer) + KILL_WAIT;
-                let stuck = self.result(RunStatus::Unknown, "still running after the timeout");
-                return (now >= limit).then_some(stuck);
-            }
-            if now < busy_until {
-                return None;
-            }
-            self.awaited = Awaited::UntilTimeout;
+        let is_orderly = answer.run.as_ref().is_none_or(|it| it.is_orderly);
+        if let Some(result) = self.rejection(answer, is_orderly) {
+            return Some(result);
         }
-        self.busy_until = None;
+        if let Some(busy_until) = self.busy_until {
+            // The process may have started after the timeout, and only then ends the handlers.
+            let limit = busy_until.max(self.current.first_answer) + KILL_WAIT;
+            let stuck = self.result(RunStatus::Unknown, "still running after the timeout");
+            return (now >= limit).then_some(stuck);
+        }
         let until = now + self.pause.max(GRACE_MIN);
         self.stage = Stage::Grace { until };
         None
     }
 
     fn success(&self) -> RunResult {
-        const EARLY: &str = "restarted before the handler finished";
-        let caveat = match (&self.handlers, self.awaited) {
-            (Some(result), _) if self.has_succeeded() => return result.clone(),
-            (None, Awaited::ByAdoption) => ", so its exit code is unknown",
-            (None, Awaited::UntilTimeout) => ", and no agent has seen it end",
-            (None, Awaited::No) | (Some(_), _) => "",
-        };
-        self.result(RunStatus::Ok, format!("{EARLY}{caveat}"))
+        match &self.handlers {
+            Some(result) if self.has_succeeded() => result.clone(),
+            Some(_) | None => self.result(
+                RunStatus::Ok,
+                "restarted before the handler finished, so its exit code is unknown",
+            ),
+        }
     }
 
     /// Returns `true` once a new process has answered. Each answer then begins the wait for the

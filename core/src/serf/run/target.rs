@@ -265,9 +265,6 @@ impl Target {
         if let Progress::MayRunUntil(end) = &mut self.progress {
             *end = (*end).min(env.ctx.now + env.shared.run.timeout + limits::HANDLER_KILL_DELAY);
         }
-        if let Some(restart) = &mut self.restart {
-            restart.on_running();
-        }
     }
 
     fn on_ready(&mut self, env: &mut Env<'_, '_, '_>, nonce: Nonce) -> Step {
@@ -307,13 +304,7 @@ impl Target {
         let now = env.ctx.now;
         if let Phase::Identifying(nonce) = self.phase {
             self.restart = Some(Box::new(Restart::new(now, &env.shared.run, answer)));
-            let step = self.confirm(env, nonce);
-            // A program without handlers says `Running` only when it is polled, and it may stop
-            // before the next poll is due.
-            if !answer.can_adopt && self.is_confirmed(nonce) {
-                env.send_confirmation(nonce);
-            }
-            return step;
+            return self.confirm(env, nonce);
         }
         self.watch_for_announced_end(env);
         let (Phase::Restarting, Some(restart)) = (&self.phase, &mut self.restart) else {

@@ -2,6 +2,9 @@
 //!
 //! Each command gets exactly one reply. It is sent when the broadcast ends or when the command
 //! times out, whichever comes first.
+//!
+//! A broadcast ends after a number of transmissions, which takes two to six gossip rounds. While a command waits,
+//! the rounds follow each other [`limits::GOSSIP_HURRY`] times as fast. They send the same packets, only sooner.
 
 use alloc::collections::BTreeMap;
 
@@ -12,7 +15,6 @@ use crate::api::io::RequestId;
 use crate::base::limits;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
-use crate::state::timers::Timers;
 
 /// The commands that wait, by the number of their broadcast.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,26 +57,31 @@ impl Waits {
             Timer::BroadcastWait(number),
             ctx.config.serf.broadcast_timeout,
         );
+        // A host that turns direct sends off has a narrow uplink.
+        ctx.queues.is_awaited = ctx.config.delivery.direct_send;
+        ctx.timers.disarm(Timer::Gossip);
+        ctx.arm_gossip();
         Some(number)
     }
 
     /// Answers a command whose broadcast has ended.
     pub(in crate::serf) fn complete(&mut self, ctx: &mut Ctx<'_>, number: u64) {
-        if let Some(wait) = self.remove(ctx.timers, number) {
+        if let Some(wait) = self.remove(ctx, number) {
             ctx.reply(wait.request, wait.on_complete);
         }
     }
 
     /// Answers a command whose broadcast takes too long. The broadcast itself continues.
     pub(in crate::serf) fn time_out(&mut self, ctx: &mut Ctx<'_>, number: u64) {
-        if let Some(wait) = self.remove(ctx.timers, number) {
+        if let Some(wait) = self.remove(ctx, number) {
             ctx.reply(wait.request, wait.on_timeout);
         }
     }
 
-    fn remove(&mut self, timers: &mut Timers, number: u64) -> Option<Wait> {
+    fn remove(&mut self, ctx: &mut Ctx<'_>, number: u64) -> Option<Wait> {
         let wait = self.commands.remove(&number)?;
-        timers.disarm(Timer::BroadcastWait(number));
+        ctx.timers.disarm(Timer::BroadcastWait(number));
+        ctx.queues.is_awaited &= !self.commands.is_empty();
         Some(wait)
     }
 }

@@ -112,9 +112,10 @@ fn only_an_operators_own_messages_are_sent_directly() {
         1,
         &[event(1, "foreign"), query_message(query(1, 1, "load"))],
     );
-    single.command(Command::Key(KeyRequest::List));
     single.wait(50 * MILLISECOND);
     assert_eq!(single.sent(), []);
+    single.command(Command::Key(KeyRequest::List));
+    assert_eq!(single.sent().len(), 20);
 }
 
 #[test]

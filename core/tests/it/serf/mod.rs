@@ -2,6 +2,7 @@
 
 mod boot_events;
 mod catch_up;
+mod command_times;
 mod contact;
 mod direct;
 mod events_queries;

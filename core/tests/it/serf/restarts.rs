@@ -7,11 +7,9 @@ use super::rollouts::one_by_one;
 use super::runs::{cluster, end, offered, ready, results, start, started, updates};
 use crate::*;
 
-const EARLY: &str = "n1 ok, restarted before the handler finished; own turn";
 const ADOPTED: &str =
     "n1 ok, restarted before the handler finished, so its exit code is unknown; own turn";
-const UNSEEN: &str =
-    "n1 ok, restarted before the handler finished, and no agent has seen it end; own turn";
+const UNRECORDED: &str = "unknown, it restarted, and has no record of the handler";
 const CRASHED: &str = "unknown, it restarted without an orderly stop, as after a crash";
 
 /// Returns a cluster in which n1 runs the handler of a rolling reboot, and the asker is next.
@@ -105,16 +103,71 @@ fn an_orderly_reboot_may_kill_the_handler() {
             }
             stop(&mut cluster, command.clone());
             cluster.run(80 * SECOND);
-            restart(&mut cluster, 2);
+            restart_with(&mut cluster, 2, true, Ended);
             cluster.run(10 * SECOND);
-            assert_eq!(results(&cluster), if is_reported { EARLY } else { UNSEEN });
+            assert_eq!(results(&cluster), ADOPTED);
         }
     }
 }
 
 #[test]
+fn a_restart_without_a_reboot_does_not_excuse_a_killed_handler() {
+    let mut cluster = rebooting();
+    fail(&mut cluster, "signal: terminated");
+    stop(&mut cluster, Command::Stop);
+    let killed = RunResult::new(RunStatus::Failed, "signal: terminated");
+    restart_with(&mut cluster, 2, true, Finished(killed));
+    assert_stopped_by(&cluster, "failed, signal: terminated");
+}
+
+#[test]
+fn the_exit_code_of_an_adopted_handler_decides() {
+    for is_orderly in [true, false] {
+        for (status, reason, wanted) in [
+            (RunStatus::Ok, "", "n1 ok, output lost"),
+            (RunStatus::Failed, "exit 1", "n1 failed, exit 1"),
+            (
+                RunStatus::Failed,
+                "signal: killed",
+                "n1 failed, signal: killed",
+            ),
+            (RunStatus::Unknown, "", "n1 unknown"),
+        ] {
+            let mut cluster = rebooting();
+            restart_with(&mut cluster, 2, is_orderly, Running);
+            assert_eq!(results(&cluster), "");
+            inherit(
+                &mut cluster,
+                is_orderly,
+                Finished(RunResult::new(status, reason)),
+            );
+            cluster.run(12 * SECOND);
+            let results = results(&cluster);
+            assert!(results.starts_with(wanted), "{results}");
+            assert_eq!(results.contains("own turn"), status == RunStatus::Ok);
+        }
+    }
+}
+
+#[test]
+fn members_restart_one_at_a_time_and_know_that_it_is_awaited() {
+    for (members, wait) in [
+        (&[1, 2][..], Some(SECOND)),
+        (&[0], Some(SECOND)),
+        (&[1], None),
+    ] {
+        let mut cluster = cluster(3);
+        start(&mut cluster, members, |run| run.wait_for_restart = wait);
+        cluster.run(2 * SECOND);
+        ready(&mut cluster);
+        let awaits = Vec::from_iter(started(&cluster).iter().map(|it| it.offer.awaits_restart));
+        assert_eq!(awaits, [wait.is_some()]);
+    }
+}
+
+#[test]
 fn a_crash_is_no_restart() {
-    for handlers in [None, Some(Running), Some(Ended)] {
+    for handlers in [None, Some(Ended)] {
         let mut cluster = rebooting();
         match handlers {
             Some(handlers) => restart_with(&mut cluster, 2, false, handlers),
@@ -133,9 +186,11 @@ fn a_crash_after_an_orderly_stop_is_no_restart() {
     for handlers in [Running, Ended] {
         let mut cluster = rebooting();
         stop(&mut cluster, Command::Leave);
+        let was_running = handlers == Running;
         restart_with(&mut cluster, 2, true, handlers);
         restart_with(&mut cluster, 3, false, Ended);
-        assert_stopped_by(&cluster, CRASHED);
+        let again = "failed, it restarted again during the pause";
+        assert_stopped_by(&cluster, if was_running { CRASHED } else { again });
     }
 }
 
@@ -152,10 +207,7 @@ fn an_orderly_stop_before_the_start_is_no_restart() {
     stop(&mut cluster, Command::Stop);
     restart(&mut cluster, 2);
     assert_eq!(started(&cluster), []);
-    assert_eq!(
-        results(&cluster),
-        "n1 unknown, it restarted, and may not have started the handler; done"
-    );
+    assert_eq!(results(&cluster), format!("n1 {UNRECORDED}; done"));
 }
 
 #[test]
@@ -217,21 +269,6 @@ fn a_reboot_is_awaited_if_the_handler_has_ended_during_the_leave() {
 }
 
 #[test]
-fn an_older_agent_that_stops_at_once_is_known_to_have_started() {
-    let mut cluster = Cluster::joined(3, |_| ());
-    start(&mut cluster, &[1], |run| {
-        run.wait_for_restart = Some(100 * SECOND)
-    });
-    stop(&mut cluster, Command::Stop);
-    restart(&mut cluster, 2);
-    cluster.run(10 * SECOND);
-    assert_eq!(
-        results(&cluster),
-        "n1 ok, restarted before the handler finished; done"
-    );
-}
-
-#[test]
 fn a_member_that_is_alive_but_cannot_be_polled_is_unknown() {
     let mut cluster = pausing();
     cluster.drop_datagrams_one_way(0, [1]);
@@ -267,35 +304,20 @@ fn an_adopted_handler_that_cannot_be_ended_is_unknown() {
 }
 
 #[test]
-fn a_handler_without_a_record_keeps_the_slot_until_its_timeout() {
-    let mut cluster = rebooting();
-    stop(&mut cluster, Command::Stop);
-    restart(&mut cluster, 2);
-    cluster.run(65 * SECOND);
-    assert_eq!(results(&cluster), "");
-    cluster.run(7 * SECOND);
-    assert_eq!(results(&cluster), UNSEEN);
-}
-
-#[test]
-fn an_agent_that_cannot_adopt_is_not_awaited_until_the_timeout() {
-    let mut cluster = rebooting();
-    stop(&mut cluster, Command::Leave);
-    cluster.delivery.run_handlers = false;
-    restart(&mut cluster, 2);
-    cluster.run(10 * SECOND);
-    assert_eq!(results(&cluster), EARLY);
+fn an_orderly_restart_without_a_record_is_unknown() {
+    for has_handlers in [true, false] {
+        let mut cluster = rebooting();
+        stop(&mut cluster, Command::Leave);
+        cluster.delivery.run_handlers = has_handlers;
+        restart(&mut cluster, 2);
+        assert_stopped_by(&cluster, UNRECORDED);
+    }
 }
 
 #[test]
 fn an_error_frees_the_slot_only_once_the_handler_has_ended() {
     let cut_short = Finished(RunResult::new(RunStatus::Unknown, ""));
-    for (handlers, is_held) in [
-        (Some(Running), true),
-        (Some(Ended), false),
-        (Some(cut_short), true),
-        (None, true),
-    ] {
+    for (handlers, is_held) in [(Some(Ended), false), (Some(cut_short), true), (None, true)] {
         let mut cluster = cluster(3);
         start(&mut cluster, &[1, 2], |run| {
             one_by_one(run);
@@ -388,7 +410,7 @@ fn the_only_peer_is_blamed_if_it_stays_down() {
     });
     ready(&mut cluster);
     cluster.crash(1);
-    cluster.run(22 * SECOND);
+    cluster.run(70 * SECOND);
     assert_eq!(
         results(&cluster),
         "n1 timeout, it did not return within 20s; done"
@@ -489,7 +511,8 @@ fn a_short_wait_for_a_restart_does_not_cut_off_a_silent_handler() {
 fn the_output_of_restarting_members_is_bounded() {
     let (mut cluster, members) = (cluster(19), Vec::from_iter(1..19));
     start(&mut cluster, &members, |run| {
-        run.wait_for_restart = Some(100 * SECOND)
+        run.wait_for_restart = Some(100 * SECOND);
+        run.batch = Some(Amount::Percent(100));
     });
     ready(&mut cluster);
     for member in members {

@@ -105,6 +105,57 @@ fn polls_end_when_no_response_will_come() {
 }
 
 #[test]
+fn a_query_ends_when_each_member_has_responded_or_declined() {
+    let mut cluster = asked(&[], |_| ());
+    let query = cluster.observed.queries[0].query;
+    for node in [0, 1] {
+        let node = cluster.nodes[node].as_mut().expect("it runs");
+        let (at, stimulus) = (cluster.now, Stimulus::Report(Report::Decline(query)));
+        assert_eq!(node.handle(Input { at, stimulus }), []);
+    }
+    cluster.run(3 * SECOND);
+    let payload = b"late".as_slice().into();
+    cluster.command(2, Command::Respond { query, payload });
+    cluster.run(10 * MILLISECOND);
+    assert_eq!(results(&cluster), "ack n0, ack n1, ack n2, n2=4");
+    assert!(
+        cluster.nodes[0]
+            .as_ref()
+            .expect("it runs")
+            .timer(Timer::QueryRetry)
+            .is_none()
+    );
+}
+
+#[test]
+fn a_member_that_was_unknown_at_the_start_is_awaited_once_it_acks() {
+    let mut node = SingleNode::with_peers(1, |_| ());
+    node.command(ask(question("load")));
+    let query = node.sent_query();
+    let ack = |from| {
+        let ack = QueryResponse {
+            ack: true,
+            ..response(&query, from, b"")
+        };
+        Message::Serf(SerfMessage::Response(ack))
+    };
+    node.hear(7, &[ack(7)]);
+    node.hear(1, &[ack(1)]);
+    node.answer(&query, 1, b"x");
+    let key = QueryKey {
+        ltime: query.ltime,
+        id: query.id,
+    };
+    node.command(Command::Respond {
+        query: key,
+        payload: [].into(),
+    });
+    assert!(!node.replies().contains(&Reply::QueryDone));
+    node.answer(&query, 7, b"x");
+    assert_eq!(node.replies().last(), Some(&Reply::QueryDone));
+}
+
+#[test]
 fn a_large_response_is_fetched() {
     let mut cluster = asked(&[], large);
     respond(&mut cluster, &vec![7; 1 << 20]);

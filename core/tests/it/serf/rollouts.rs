@@ -1,6 +1,6 @@
 //! Runs whose members leave or fall silent.
 
-use villein_core::run::{Amount, Run, RunStatus};
+use villein_core::run::{Amount, Run, RunError, RunStatus};
 
 use super::runs::{cluster, end, offered, ready, results, start, started};
 use crate::*;
@@ -91,10 +91,93 @@ fn with_absent_member() -> (Cluster, RequestId) {
 fn a_member_that_stays_away_is_unreachable_but_does_not_stop_the_run() {
     let (mut cluster, _) = with_absent_member();
     end(&mut cluster, 3, RunStatus::Ok, 0);
+    cluster.run(60 * SECOND);
     assert_eq!(
         results(&cluster),
         "n1 ok; n2 deferred; n3 ok; n2 excused; n2 unreachable, it has left; done"
     );
+}
+
+/// Returns a cluster in which a run has begun 10 s after the leave of n2, and has ended on n1.
+fn after_a_leave(change: fn(&mut Run)) -> Cluster {
+    let mut cluster = cluster(3);
+    cluster.command(2, Command::Leave);
+    cluster.run(10 * SECOND);
+    start(&mut cluster, &[], |run| {
+        (run.nodes, run.exclude) = (None, vec![name(0)]);
+        change(run);
+    });
+    ready(&mut cluster);
+    end(&mut cluster, 1, RunStatus::Ok, 0);
+    cluster
+}
+
+#[test]
+fn a_run_waits_for_a_member_that_has_just_left() {
+    let mut cluster = after_a_leave(|_| ());
+    cluster.run(40 * SECOND);
+    cluster.start(2, 2);
+    cluster.join(2, 0);
+    cluster.run(SECOND);
+    ready(&mut cluster);
+    end(&mut cluster, 2, RunStatus::Ok, 0);
+    assert_eq!(results(&cluster), "n2 deferred; n1 ok; n2 ok; done");
+}
+
+#[test]
+fn a_run_goes_on_without_a_member_that_stays_away_unless_it_is_meant_for_that_one() {
+    type Change = fn(&mut Run);
+    let cases: [(Change, &str); 3] = [
+        (|_| (), "n1 ok; n2 deselected"),
+        (
+            |run| run.nodes = Some(vec![name(1), name(2)]),
+            "n1 ok; n2 unreachable, it has left",
+        ),
+        (
+            |run| run.exclude.push(name(1)),
+            "n2 excused; n2 unreachable, it has left",
+        ),
+    ];
+    for (change, wanted) in cases {
+        let mut cluster = after_a_leave(change);
+        cluster.run(48 * SECOND);
+        assert!(!results(&cluster).ends_with("done"));
+        cluster.run(5 * SECOND);
+        assert_eq!(results(&cluster), format!("n2 deferred; {wanted}; done"));
+    }
+}
+
+#[test]
+fn a_member_that_returns_with_other_tags_takes_no_part() {
+    let mut cluster = after_a_leave(|run| run.tags = vec![("role".into(), Vec::new())]);
+    cluster.start(2, 2);
+    cluster.command(2, Command::ReplaceTags(tags(&[("role", "db")])));
+    cluster.join(2, 0);
+    cluster.run(3 * SECOND);
+    assert_eq!(results(&cluster), "n2 deferred; n1 ok; n2 deselected; done");
+}
+
+#[test]
+fn a_forced_leave_ends_the_wait_for_a_member() {
+    let mut cluster = after_a_leave(|_| ());
+    let (node, prune) = (name(2), false);
+    cluster.command(0, Command::ForceLeave { node, prune });
+    cluster.run(SECOND);
+    assert_eq!(results(&cluster), "n2 deferred; n1 ok; n2 deselected; done");
+}
+
+#[test]
+fn a_node_that_is_joining_refuses_a_run_on_all_members() {
+    let mut cluster = Cluster::new(1, |config| {
+        config.serf.retry_join = retry_join(&["10.9.9.9"], SECOND, 0)
+    });
+    cluster.start(0, 1);
+    cluster.run(SECOND);
+    start(&mut cluster, &[], |run| {
+        (run.nodes, run.dry_run) = (None, true)
+    });
+    start(&mut cluster, &[], |run| run.nodes = None);
+    assert_eq!(results(&cluster), format!("done; {}", RunError::Joining));
 }
 
 #[test]

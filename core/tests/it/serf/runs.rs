@@ -110,6 +110,7 @@ pub(crate) fn results(cluster: &Cluster) -> String {
         RunUpdate::Done => Some("done".into()),
         RunUpdate::Left(name) => Some(format!("{name} excused")),
         RunUpdate::Deferred(name) => Some(format!("{name} deferred")),
+        RunUpdate::Deselected(name) => Some(format!("{name} deselected")),
         RunUpdate::Latecomer(name) => Some(format!("{name} joined")),
         RunUpdate::AskerIsNext => Some("own turn".into()),
         RunUpdate::AskerStops => Some("own stop".into()),

@@ -85,9 +85,20 @@ fn a_join_waits_for_its_upload_until_that_stalls() {
         single.wait(PAUSE);
         single.stream(id, StreamEvent::Sent(STEP));
     }
-    single.wait(PAUSE);
+    // The last bytes get a timeout of their own to cross the link.
+    single.wait(PAUSE + SECOND + PAUSE);
     assert_eq!(single.replies(), []);
     single.wait(SECOND);
+    assert_eq!(contacted(&mut single), [0]);
+}
+
+#[test]
+fn an_upload_that_a_frozen_peer_takes_at_once_earns_no_time() {
+    let mut single = SingleNode::new(|_| ());
+    join(&mut single, &[1]);
+    let id = connect(&mut single, 1);
+    single.stream(id, StreamEvent::Sent(10 * STEP));
+    single.wait(PAUSE + SECOND);
     assert_eq!(contacted(&mut single), [0]);
 }
 

@@ -6,6 +6,7 @@ use villein::internal::files::durable::{beside, written_file};
 
 use super::AgentConfig;
 use super::refusal::Refusal;
+use crate::handlers::exit_codes::exit_codes_path;
 use crate::handlers::state_file::state_path;
 
 /// Compares each file that the agent writes with all others. `identify` returns one path for all
@@ -27,14 +28,15 @@ pub(super) fn check(
         .filter_map(|(user, path)| Some((user.to_owned(), identify(path)?)))
         .collect();
     let snapshot = Path::new(&settings.snapshot_path);
-    let handlers = identify(snapshot)
-        .map(|_| state_path(snapshot))
+    let [handlers, exit_codes] = identify(snapshot)
+        .map(|_| [state_path(snapshot), exit_codes_path(snapshot)])
         .unwrap_or_default();
     for (key, path) in [
         ("keyring_file", Path::new(&settings.keyring_file)),
         ("tags_file", Path::new(&settings.tags_file)),
         ("snapshot_path", snapshot),
         ("snapshot_path", &handlers),
+        ("snapshot_path", &exit_codes),
     ] {
         let Some(file) = identify(path) else {
             continue;

@@ -145,18 +145,23 @@ fn check_start_join(targets: &[JoinTarget], problems: &mut Vec<String>) {
     problems.extend(invalid);
 }
 
-/// Returns what will fail on this host although the agent starts: event handlers, changes of tags
-/// or keys, and an invalid `forget_after`.
-pub fn check_warnings(config: &AgentConfig) -> Vec<String> {
-    let handlers = &config.checked.event_handlers;
-    let obstacles = handlers.iter().filter_map(EventScript::obstacle);
-    let tag = config.checked.tags.get(forget_after::TAG);
-    let invalid = tag.filter(|value| forget_after::parse(value).is_none());
+/// Returns why event handlers cannot run. The agent starts with them, because they may be installed later.
+pub fn check_handlers(config: &AgentConfig) -> Vec<String> {
+    let handlers = config.checked.event_handlers.iter();
+    let obstacles = handlers.filter_map(EventScript::obstacle);
     obstacles
         .map(|obstacle| format!("'event_handlers': {obstacle}"))
-        .chain(check_state_files(&config.settings))
-        .chain(invalid.map(|value| format!("'tags': {}", forget_after::Invalid(value))))
         .collect()
+}
+
+/// Returns what else will fail on this host although the agent starts: changes of tags or keys, and an
+/// invalid `forget_after`.
+pub fn check_warnings(config: &AgentConfig) -> Vec<String> {
+    let tag = config.checked.tags.get(forget_after::TAG);
+    let invalid = tag.filter(|value| forget_after::parse(value).is_none());
+    let mut warnings = check_state_files(&config.settings);
+    warnings.extend(invalid.map(|value| format!("'tags': {}", forget_after::Invalid(value))));
+    warnings
 }
 
 /// Returns why changed tags or keys could not be stored.

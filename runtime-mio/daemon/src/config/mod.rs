@@ -64,7 +64,9 @@ pub use crate::key_mask::{HIDDEN, KeyMask};
 pub use checked::CheckedSettings;
 pub use command_line::{CommandLine, Flags};
 pub use elsewhere::split_gossip_address;
-pub use host::{check_host, check_node, check_reachable, check_state_files, check_warnings};
+pub use host::{
+    check_handlers, check_host, check_node, check_reachable, check_state_files, check_warnings,
+};
 pub use ignored::{IgnoredArguments, IgnoredPart};
 pub use load::AgentConfig;
 pub use merge::{Origin, Origins};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use villein::internal::log::outlet::Sink;
+use villein::internal::os::stdio;
 use villein_core::{Level, Tags};
 
 use crate::config::CheckedSettings;
@@ -64,7 +65,7 @@ impl DaemonOptions {
             early_hangup: Arc::default(),
             state_files: Fingerprints::new(),
             reload: None,
-            dump: Box::new(io::stderr()),
+            dump: Box::new(stdio::Blocking(io::stderr())),
             syslog: None,
         }
     }

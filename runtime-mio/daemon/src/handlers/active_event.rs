@@ -62,6 +62,7 @@ impl ActiveEvent {
             filter: self.filter(),
             line: format!("{:.1000}", script.line),
             run: self.event.run_id(),
+            needs_code: true,
             limit: timeout.map(|at| Limit::Timeout(uptime() + at.since(now))),
         })
     }

@@ -6,6 +6,7 @@
 
 use std::{io, mem};
 
+use mio::Registry;
 use villein_core::{QueryKey, Time};
 
 use crate::handlers::invocation::Invocation;
@@ -75,6 +76,11 @@ impl LeftOpen {
     /// Keeps the pipe open for its writers after the agent's exit.
     pub(super) fn hand_over(self) -> io::Result<()> {
         self.capture.pipe.hand_over()
+    }
+
+    /// Keeps the pipe open for its writers, without a descriptor of the agent.
+    pub(super) fn release(self, registry: &Registry) -> io::Result<()> {
+        self.capture.pipe.release(registry)
     }
 
     /// Returns the query that the output may answer.

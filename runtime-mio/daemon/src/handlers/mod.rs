@@ -28,6 +28,7 @@
 //! | `active_event.rs`, `run.rs` | An active event, and what a run adds to it |
 //! | `process.rs`, `pipes.rs` | One script: its process and timeout, and its input and output |
 //! | `left_open.rs` | The output of background processes after their script has ended |
+//! | `exit_codes.rs` | Keeps the exit code of a handler that outlives the agent |
 //! | `succession.rs` | Adopts the handlers of the previous agent, and records ours for the next |
 //! | `state_file.rs`, `identity.rs` | The file for that, and how a process is recognised in it |
 //! | `check.rs`, `script_file.rs` | Finds out why a handler's program cannot run |
@@ -35,6 +36,7 @@
 mod active_event;
 pub(crate) mod check;
 pub(crate) mod event_script;
+pub(crate) mod exit_codes;
 mod identity;
 pub(crate) mod invocation;
 pub(crate) mod left_open;
@@ -284,6 +286,7 @@ impl Handlers {
                 && run.id == offer.id
             {
                 run.until = Some(offer.until);
+                run.awaits_restart = offer.awaits_restart;
             }
         }
     }

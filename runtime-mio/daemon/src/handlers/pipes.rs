@@ -6,6 +6,7 @@
 //! a pipe remembers its readiness until a read or a write would block.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io::{self, Read, Write};
 
 use mio::{Interest, Registry};
@@ -13,6 +14,7 @@ use villein::internal::os::errors::attempt;
 
 use crate::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use crate::source::Source;
+use crate::sys;
 use crate::sys::process::{self, Reader, Writer};
 
 /// The pipe to a script's stdin.
@@ -67,8 +69,15 @@ impl InputPipe {
     pub(super) fn hand_over(mut self) -> io::Result<()> {
         self.pipe = process::feed_after_exit(self.pipe)?;
         self.writable = true;
-        self.write();
+        if self.write() {
+            return Err(io::Error::other("it is too long for a pipe"));
+        }
         Ok(())
+    }
+
+    /// Returns a file with the whole input, if the system can keep one in memory.
+    pub(super) fn to_file(&self) -> Option<File> {
+        sys::memory_file(&self.bytes).ok()
     }
 }
 
@@ -138,6 +147,12 @@ impl OutputPipe {
             return Ok(());
         }
         process::drain_after_exit(self.pipe)
+    }
+
+    /// Keeps the pipe open for its writers, without a descriptor of the agent.
+    pub(super) fn release(mut self, registry: &Registry) -> io::Result<()> {
+        registry.deregister(&mut self.pipe)?;
+        process::drain_in_background(self.pipe)
     }
 
     /// Reads what has arrived, with at most `reads` reads.

@@ -16,6 +16,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
 use mio::{Registry, Waker};
+use villein::internal::log::Logger;
 use villein::internal::os::errors::os_error;
 use villein::internal::os::shortage::Shortage;
 use villein::internal::os::threads::{self, Watched};
@@ -25,6 +26,7 @@ use villein_core::internal::limits::HANDLER_KILL_DELAY;
 
 use crate::deadline::earliest;
 use crate::handlers::event_script::ARGV;
+use crate::handlers::exit_codes::ExitCodes;
 use crate::handlers::identity::ProcessId;
 use crate::handlers::invocation::{Environment, RUN_VARIABLES};
 use crate::handlers::pipes::{Capture, InputPipe, OutputPipe, Tail};
@@ -65,6 +67,8 @@ pub(super) struct Job {
     /// Maximum running time. With a limit, the process gets its own process group, so that all of
     /// it can be ended.
     pub(super) limit: Option<Duration>,
+    /// Where the process leaves its exit code for the next agent.
+    pub(super) exit_codes: Option<ExitCodes>,
 }
 
 /// A running script.
@@ -165,15 +169,23 @@ impl Script {
         registry: &Registry,
         waker: &Arc<Waker>,
     ) -> io::Result<Self> {
-        let Job { line, limit, .. } = job;
+        let Job {
+            line,
+            limit,
+            exit_codes,
+            ..
+        } = job;
         let [input_id, output_id, errors_id] = [0, 1, 2].map(|offset| job.first_pipe + offset);
         let capture = |id, reader| {
             let pipe = OutputPipe::new(id, reader, registry)?;
             io::Result::Ok(Capture::new(pipe, SCRIPT_OUTPUT_BYTES_MAX))
         };
-        let (writer, stdin) = process::pipe_to_child()?;
+        let (writer, mut stdin) = process::pipe_to_child()?;
         let (reader, stdout) = process::pipe_from_child()?;
         let mut command = command_of(&line)?;
+        if exit_codes.is_some() {
+            command = ExitCodes::command_of(&line);
+        }
         set_environment(&mut command, job.environment);
         let mut errors = None;
         if job.separates_errors {
@@ -189,6 +201,10 @@ impl Script {
         // Most input fits into the pipe. Then it is there before the script looks for it, for
         // example with `read -t 0`, and the script receives it even if the agent shuts down now.
         write_input(&mut input);
+        // The rest of a longer input would end with the agent, and the script could not tell.
+        if let Some(file) = input.as_ref().and_then(InputPipe::to_file) {
+            (input, stdin) = (None, file);
+        }
 
         let (sender, ended) = sync_channel(1);
         let waker = Arc::clone(waker);
@@ -199,6 +215,9 @@ impl Script {
         let launched = Arc::clone(&launch);
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("script", STACK_BYTES, move || {
+            if let Some(file) = exit_codes {
+                file.attach(&mut command);
+            }
             let status = process::run(command, stdin, if_limited.as_deref(), |pid| {
                 let process = ProcessId::of(pid);
                 *launched.lock() = Launch {
@@ -365,12 +384,15 @@ impl Script {
     }
 
     /// Lets the script continue after the agent's exit, unless it has timed out.
-    pub(crate) fn hand_over(self) -> io::Result<()> {
+    pub(crate) fn hand_over(self, logger: &mut Logger) -> io::Result<()> {
         if self.has_timed_out() {
             self.killer.kill();
         }
-        if let Some(input) = self.input {
-            input.hand_over()?;
+        if let Some(Err(error)) = self.input.map(InputPipe::hand_over) {
+            let line = &self.line;
+            logger.warn(format_args!(
+                "agent: Script '{line}' gets only a part of its input after the shutdown: {error}"
+            ));
         }
         self.output.pipe.hand_over()?;
         if let Some(errors) = self.errors {
@@ -509,6 +531,27 @@ pub(crate) fn command_of(line: &str) -> io::Result<Command> {
 mod tests {
     use super::*;
 
+    #[cfg(all(target_os = "linux", not(feature = "posix")))]
+    #[test]
+    fn a_script_gets_a_long_input_even_if_the_agent_is_gone() {
+        let poll = mio::Poll::new().expect("a poll");
+        let waker = Arc::new(Waker::new(poll.registry(), mio::Token(0)).expect("a waker"));
+        let folder = villein_testing::Folder::new();
+        let count = folder.write("count", "");
+        let job = Job {
+            line: format!("wc -c >{count}"),
+            environment: Vec::new(),
+            input: vec![b'x'; 3_000_000].into(),
+            first_pipe: 0,
+            separates_errors: false,
+            exit_codes: None,
+            limit: None,
+        };
+        drop(Script::start(job, Time::ZERO, poll.registry(), &waker).expect("starts"));
+        villein_testing::wait_until(|| folder.read("count").ends_with('\n'));
+        assert_eq!(folder.read("count").trim(), "3000000");
+    }
+
     #[cfg_attr(windows, ignore = "needs /bin/cat")]
     #[test]
     fn a_process_that_has_not_started_at_its_limit_does_not_keep_the_loop_busy() {
@@ -521,6 +564,7 @@ mod tests {
             input: Box::default(),
             first_pipe: 0,
             separates_errors: false,
+            exit_codes: None,
             limit: Some(limit),
         };
         let mut script = Script::start(job, Time::ZERO, poll.registry(), &waker).expect("starts");

@@ -26,6 +26,8 @@ pub(super) struct ActiveRun {
     pub(super) id: RunId,
     /// The deadline for all its scripts. `None` until the core has confirmed the run.
     pub(super) until: Option<Time>,
+    /// Set if the scripts are expected to restart the agent.
+    pub(super) awaits_restart: bool,
     /// The result of the scripts so far.
     result: RunResult,
 }
@@ -40,6 +42,7 @@ impl ActiveRun {
         Self {
             id,
             until: None,
+            awaits_restart: false,
             result: RunResult::new(RunStatus::Ok, ""),
         }
     }

@@ -48,6 +48,7 @@ impl Handlers {
         now: Time,
         logger: &mut Logger,
     ) -> io::Result<()> {
+        self.limit_left_open(registry, logger);
         let Some(active) = self.active.get_mut(next.index) else {
             return Ok(());
         };
@@ -60,6 +61,9 @@ impl Handlers {
                 return Ok(());
             }
         }
+        // The code of an earlier script would pass for the result of the whole run.
+        let leaves_code =
+            active.lines.is_empty() && active.run.as_ref().is_some_and(|it| it.awaits_restart);
         let first_pipe = self.next_pipe;
         self.next_pipe += PIPES_PER_SCRIPT;
         let started = match active.event.environment(settings.node, settings.tags) {
@@ -71,6 +75,7 @@ impl Handlers {
                     first_pipe,
                     separates_errors: active.run.is_some(),
                     limit,
+                    exit_codes: self.succession.exit_codes().filter(|_| leaves_code),
                 };
                 Script::start(job, now, registry, &self.waker)
             }
@@ -151,21 +156,14 @@ impl Handlers {
         for Finished { invocation, ended } in &mut finished {
             self.counts.failures += u64::from(ended.problem.is_some());
             for pipe in mem::take(&mut ended.left_open) {
-                self.leave_open(pipe, invocation, ended, logger);
+                self.leave_open(pipe, invocation, ended);
             }
         }
         finished
     }
 
-    /// Keeps the output pipe that background processes of a script still hold. Closes the oldest
-    /// one if there are too many.
-    pub(super) fn leave_open(
-        &mut self,
-        pipe: OutputPipe,
-        invocation: &Invocation,
-        ended: &Ended,
-        logger: &mut Logger,
-    ) {
+    /// Keeps the output pipe that background processes of a script still hold.
+    pub(super) fn leave_open(&mut self, pipe: OutputPipe, invocation: &Invocation, ended: &Ended) {
         let may_answer = invocation.query.is_some() && ended.problem.is_none();
         let late = if may_answer {
             Some(Invocation {
@@ -177,13 +175,17 @@ impl Handlers {
         };
         self.left_open
             .push_back(LeftOpen::new(pipe, late, ended.output.limit));
-        if self.left_open.len() > OUTPUTS_LEFT_OPEN_MAX {
-            self.left_open.pop_front();
-            let problem = format_args!(
-                "agent: Script '{}' and others left more than {OUTPUTS_LEFT_OPEN_MAX} outputs open: the oldest is closed",
-                invocation.line
-            );
-            logger.warn(problem);
+    }
+
+    /// Passes the oldest of these pipes to other processes, so that new scripts have enough descriptors.
+    pub(super) fn limit_left_open(&mut self, registry: &Registry, logger: &mut Logger) {
+        let excess = self.left_open.len().saturating_sub(OUTPUTS_LEFT_OPEN_MAX);
+        for output in self.left_open.drain(..excess) {
+            if let Err(error) = output.release(registry) {
+                logger.warn(format_args!(
+                    "agent: Failed to keep the output of a script's background process open: {error}"
+                ));
+            }
         }
     }
 

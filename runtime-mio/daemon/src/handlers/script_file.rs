@@ -39,6 +39,9 @@ pub(crate) fn obstacle(program: &str) -> Option<String> {
         let error = os_error(&error);
         return Some(format!("'{program}' cannot be executed{place}: {error}"));
     }
+    if Path::new(program).is_dir() {
+        return Some(format!("'{program}' cannot be executed: it is a directory"));
+    }
     let line = first_line(program)?;
     // An interpreter may ignore a carriage return behind an option, as Perl does.
     let is_option = line.rsplit(|byte| *byte == b' ').next()?.starts_with(b"-");

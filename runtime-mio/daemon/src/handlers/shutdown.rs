@@ -23,7 +23,6 @@ use crate::handlers::active_event::ActiveEvent;
 use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::left_open::LeftOpen;
-use crate::handlers::process::Script;
 use crate::limits::{EVENTS_NAMED_PER_LINE, EVENTS_WAITING_MAX};
 
 impl Handlers {
@@ -140,7 +139,8 @@ impl Handlers {
         self.succession.stop(own.collect(), logger);
         let scripts = self.active.drain(..).filter_map(|it| it.script);
         let services = self.left_open.drain(..).map(LeftOpen::hand_over);
-        for result in scripts.map(Script::hand_over).chain(services) {
+        let results = Vec::from_iter(scripts.map(|it| it.hand_over(logger)).chain(services));
+        for result in results {
             if let Err(error) = result {
                 logger.warn(format_args!(
                     "agent: Failed to keep the output of a script open after shutdown: {error}"

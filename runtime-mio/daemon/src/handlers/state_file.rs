@@ -47,6 +47,10 @@ pub(super) struct Handler {
     pub(super) run: Option<RunId>,
     /// `None` for a handler without a timeout, until it is adopted.
     pub(super) limit: Option<Limit>,
+    /// Unset if a release without `exit_codes.rs` has started it. Its run may then succeed without a code, or no
+    /// upgrade from that release could complete.
+    #[serde(default)]
+    pub(super) needs_code: bool,
 }
 
 /// When a handler stops occupying its queue, as time since the boot.

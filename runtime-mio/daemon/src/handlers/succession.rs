@@ -3,27 +3,31 @@
 //!
 //! If nobody knew of such a handler, it would escape its timeout and the limits on concurrency, and
 //! could undo the work of a newer one. An adopted handler is not our child, so its end is found by
-//! polling, and its exit code is unknown.
+//! polling. Its exit code is known only if it has left that in a file (`exit_codes.rs`).
 //!
 //! Invariants:
 //! - A process is adopted only if `identity.rs` proves that it is the handler itself. If it exits
 //!   before its timeout, its background processes are neither awaited nor signalled.
-//! - A handler that has started this agent is not adopted. It may last as long as the agent, and its
-//!   timeout would end both.
+//! - A handler that has started this agent is never signalled, and occupies no queue. It may last as long as the
+//!   agent, and its timeout would end both. It is only watched, for the result of its run.
 //! - A handler keeps its limit through any number of restarts, and then frees its place in any case.
 //! - The core is told that a run is `Running` only while its handler is adopted.
 
 use std::path::Path;
+use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
 use villein::internal::log::Logger;
 use villein::internal::os::sys::time_with_sleep;
+use villein::internal::os::threads;
 use villein_core::internal::go::duration::GoDuration;
 use villein_core::internal::limits::HANDLER_KILL_DELAY;
 use villein_core::run::{InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
 use villein_core::{Report, Time};
 
+use crate::handlers::exit_codes::ExitCodes;
 use crate::handlers::identity::boot_id;
+use crate::handlers::process::STACK_BYTES;
 use crate::handlers::state_file::{Handler, Limit, State, StateFile};
 use crate::limits::{ADOPTED_WAIT_MAX, RUNS_RECORDED_MAX};
 
@@ -35,6 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Succession {
     file: Option<StateFile>,
+    exit_codes: Option<ExitCodes>,
     boot_id: String,
     adopted: Vec<Adopted>,
     /// The runs that have ended or are adopted, oldest first.
@@ -50,14 +55,19 @@ pub(crate) struct Succession {
 
 struct Adopted {
     handler: Handler,
+    /// Set if it has started this agent.
+    is_only_watched: bool,
     /// When SIGKILL follows, as time since the boot. Set once the handler has timed out.
     kill_at: Option<Duration>,
+    /// Receives the exit code from the thread that reads it. Set once the handler has ended.
+    code: Option<Receiver<Option<i32>>>,
 }
 
 /// Why an adopted handler no longer occupies its queue.
 #[derive(Clone, Copy)]
 enum Fate {
-    Ended,
+    /// It has ended by itself, and may have left its exit code.
+    Ended(Option<i32>),
     TimedOut,
     /// It has timed out, but runs as another user.
     Unstoppable,
@@ -93,6 +103,7 @@ impl Succession {
         let is_same_boot = state.boot_id == boot_id;
         let mut succession = Self {
             file: Some(file),
+            exit_codes: snapshot.and_then(ExitCodes::beside),
             boot_id,
             is_dirty: !state.runs.is_empty(),
             runs: state.runs,
@@ -104,11 +115,20 @@ impl Succession {
         }
         for handler in state.handlers {
             if !is_same_boot || !handler.process.is_running() {
-                succession.end_inherited_run(&handler, Fate::Ended);
-            } else if handler.process.has_started_this_agent() {
-                succession.runs.retain(|run| !is_awaiting(run, &handler));
-            } else {
+                let file = succession.exit_codes.as_ref();
+                let code = handler.run.and_then(|run| file?.read(run));
+                if is_same_boot || code.is_some() {
+                    succession.end_inherited_run(&handler, Fate::Ended(code));
+                }
+            } else if !handler.process.has_started_this_agent() {
                 succession.adopt(handler, logger);
+            } else if handler.run.is_some() {
+                succession.adopted.push(Adopted::new(handler, true));
+            }
+        }
+        if !is_same_boot {
+            for run in &mut succession.runs {
+                run.handlers.on_reboot();
             }
         }
         succession.requests = succession.runs.iter().map(inherited).collect();
@@ -124,15 +144,17 @@ impl Succession {
         let release = Limit::Release(uptime() + ADOPTED_WAIT_MAX);
         handler.limit = handler.limit.or(Some(release));
         self.is_dirty = true;
-        self.adopted.push(Adopted {
-            handler,
-            kill_at: None,
-        });
+        self.adopted.push(Adopted::new(handler, false));
+    }
+
+    pub(super) fn exit_codes(&self) -> Option<ExitCodes> {
+        self.exit_codes.clone()
     }
 
     /// Returns the adopted handlers that occupy a queue.
     pub(super) fn adopted(&self) -> impl Iterator<Item = &Handler> {
-        self.adopted.iter().map(|adopted| &adopted.handler)
+        let occupying = self.adopted.iter().filter(|it| !it.is_only_watched);
+        occupying.map(|it| &it.handler)
     }
 
     /// Returns since when this agent has had its adopted handlers.
@@ -153,7 +175,7 @@ impl Succession {
         self.last_poll = now;
         let before = self.adopted.len();
         for mut adopted in std::mem::take(&mut self.adopted) {
-            match adopted.poll() {
+            match adopted.poll(self.exit_codes.as_ref()) {
                 Some(fate) => self.end(&adopted.handler, fate, logger),
                 None => self.adopted.push(adopted),
             }
@@ -172,7 +194,10 @@ impl Succession {
     fn end(&mut self, handler: &Handler, fate: Fate, logger: &mut Logger) {
         let line = &handler.line;
         match fate {
-            Fate::Ended => logger.info(format_args!(
+            Fate::Ended(Some(code)) => logger.info(format_args!(
+                "agent: Adopted script '{line}' has ended with exit code {code}"
+            )),
+            Fate::Ended(None) => logger.info(format_args!(
                 "agent: Adopted script '{line}' has ended. Its exit code is unknown"
             )),
             Fate::TimedOut => logger.error(format_args!(
@@ -196,12 +221,25 @@ impl Succession {
         let Some(run) = self.runs.iter_mut().find(|run| is_awaiting(run, handler)) else {
             return;
         };
-        let timeout =
-            |reason| InheritedHandlers::Finished(RunResult::new(RunStatus::Timeout, reason));
+        let finished = |status, reason: &str, exit_code| {
+            InheritedHandlers::Finished(RunResult {
+                exit_code,
+                ..RunResult::new(status, reason)
+            })
+        };
         run.handlers = match fate {
-            Fate::Ended => InheritedHandlers::Ended,
-            Fate::TimedOut => timeout(""),
-            Fate::Unstoppable | Fate::Released => timeout("the handler still runs"),
+            Fate::Ended(Some(0)) => finished(RunStatus::Ok, "", Some(0)),
+            Fate::Ended(Some(code)) => {
+                finished(RunStatus::Failed, &format!("exit {code}"), Some(code))
+            }
+            Fate::Ended(None) if handler.needs_code => {
+                finished(RunStatus::Unknown, "the handler left no exit code", None)
+            }
+            Fate::Ended(None) => InheritedHandlers::Ended,
+            Fate::TimedOut => finished(RunStatus::Timeout, "", None),
+            Fate::Unstoppable | Fate::Released => {
+                finished(RunStatus::Timeout, "the handler still runs", None)
+            }
         };
         self.requests.push(inherited(run));
     }
@@ -269,7 +307,12 @@ impl Succession {
             boot_id: self.boot_id.clone(),
             has_stopped,
             runs,
-            handlers: self.adopted().cloned().chain(own).collect(),
+            handlers: self
+                .adopted
+                .iter()
+                .map(|it| it.handler.clone())
+                .chain(own)
+                .collect(),
         });
     }
 
@@ -282,6 +325,15 @@ impl Succession {
 }
 
 impl Adopted {
+    const fn new(handler: Handler, is_only_watched: bool) -> Self {
+        Self {
+            handler,
+            is_only_watched,
+            kill_at: None,
+            code: None,
+        }
+    }
+
     fn kill(&self) -> Fate {
         let process = self.handler.process;
         if !process.kill() && process.is_running() {
@@ -290,7 +342,28 @@ impl Adopted {
         Fate::TimedOut
     }
 
-    fn poll(&mut self) -> Option<Fate> {
+    /// Returns the fate of a handler that has ended, once a thread has looked for its exit code.
+    fn poll_code(&mut self, file: Option<&ExitCodes>) -> Option<Fate> {
+        let (Some(run), Some(file)) = (self.handler.run, file) else {
+            return Some(Fate::Ended(None));
+        };
+        match self.code.as_ref().map(Receiver::try_recv) {
+            Some(Ok(code)) => return Some(Fate::Ended(code)),
+            Some(Err(TryRecvError::Empty)) => (),
+            // If the thread cannot start, the next poll tries again.
+            Some(Err(TryRecvError::Disconnected)) | None => {
+                let (sender, receiver) = sync_channel(1);
+                let file = file.clone();
+                self.code = Some(receiver);
+                _ = threads::spawn("exit code", STACK_BYTES, move || {
+                    _ = sender.try_send(file.read(run))
+                });
+            }
+        }
+        None
+    }
+
+    fn poll(&mut self, exit_codes: Option<&ExitCodes>) -> Option<Fate> {
         let process = self.handler.process;
         let now = uptime();
         if let Some(kill_at) = self.kill_at {
@@ -301,9 +374,10 @@ impl Adopted {
             return Some(self.kill());
         }
         if !process.is_running() {
-            return Some(Fate::Ended);
+            return self.poll_code(exit_codes);
         }
         match self.handler.limit? {
+            Limit::Timeout(at) if now >= at && self.is_only_watched => Some(Fate::Ended(None)),
             Limit::Timeout(at) if now >= at => {
                 process.terminate();
                 self.kill_at = Some(now + HANDLER_KILL_DELAY);
@@ -404,6 +478,41 @@ mod tests {
     }
 
     #[test]
+    fn a_handler_that_has_ended_needs_its_code_unless_it_is_excused() {
+        let this = this_boot();
+        let needs_code = r#"null,"needs_code":true"#;
+        for (boot, limit, code, wanted) in [
+            (&*this, needs_code, "0", "ok"),
+            (&this, needs_code, "3", "failed, exit 3"),
+            (&this, needs_code, "143", "failed, exit 143"),
+            (
+                &this,
+                needs_code,
+                "",
+                "unknown, the handler left no exit code",
+            ),
+            (&this, "null", "", "Ended"),
+            ("another", needs_code, "3", "failed, exit 3"),
+            ("another", needs_code, "143", "Ended"),
+            ("another", needs_code, "", "Ended"),
+        ] {
+            let mut host = Host::new();
+            host.record(boot, limit, 0o600);
+            let codes = host
+                .folder
+                .write("snapshot.exits", &format!("{} {code}\n", RunId(7)));
+            fs::set_permissions(codes, Permissions::from_mode(0o600)).expect("it is ours");
+            host.child.kill().expect("it is ours");
+            host.child.wait().expect("it ends");
+            let found = match &host.open().runs[0].handlers {
+                InheritedHandlers::Finished(result) => result.to_string(),
+                other => format!("{other:?}"),
+            };
+            assert_eq!(found, wanted, "{boot} {code}");
+        }
+    }
+
+    #[test]
     fn a_file_that_others_can_write_or_that_is_damaged_is_ignored() {
         for (limit, mode) in [(OVERDUE, 0o666), ("\0\0", 0o600)] {
             let mut host = Host::new();
@@ -432,13 +541,16 @@ mod tests {
     }
 
     #[test]
-    fn a_handler_that_has_started_this_agent_is_forgotten() {
+    fn a_handler_that_has_started_this_agent_is_only_watched() {
         let mut host = Host::new();
         for pid in [std::process::id(), std::os::unix::process::parent_id()] {
             host.pid = pid;
-            host.record(&this_boot(), "null", 0o600);
-            let succession = host.open();
-            assert_eq!((succession.adopted.len(), succession.runs.len()), (0, 0));
+            host.record(&this_boot(), OVERDUE, 0o600);
+            let mut succession = host.open();
+            assert_eq!(succession.adopted().count(), 0);
+            assert_eq!(succession.runs[0].handlers, InheritedHandlers::Running);
+            // A signal would end this test.
+            assert!(succession.poll(Time::ZERO + POLL_INTERVAL, &mut host.logger));
         }
     }
 

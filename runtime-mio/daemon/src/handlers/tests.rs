@@ -1,6 +1,7 @@
 //! The queue of event handlers, and its limits.
 
 use std::io;
+use std::io::Write as _;
 use std::time::Duration;
 
 use mio::{Poll, Token};
@@ -205,7 +206,7 @@ fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
 }
 
 #[test]
-fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
+fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_passed_on() {
     let _files = villein_testing::lock_many_files();
     let (mut handlers, mut logger, _) = make();
     let poll = Poll::new().expect("a poll");
@@ -232,20 +233,18 @@ fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
             query: None,
             is_late: false,
         };
-        handlers.leave_open(output, &cause, &ended, logger);
+        handlers.leave_open(output, &cause, &ended);
+        handlers.limit_left_open(poll.registry(), logger);
     };
     for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
         leave(&mut handlers, &mut logger);
     }
-    assert_eq!(
-        (handlers.left_open.len(), lines(&logger, "outputs open")),
-        (OUTPUTS_LEFT_OPEN_MAX, 0)
-    );
     leave(&mut handlers, &mut logger);
-    assert_eq!(
-        (handlers.left_open.len(), lines(&logger, "outputs open")),
-        (OUTPUTS_LEFT_OPEN_MAX, 1)
-    );
+    assert_eq!(handlers.left_open.len(), OUTPUTS_LEFT_OPEN_MAX);
+    if cfg!(unix) {
+        let written = writers[0].write_all(&vec![0; 1 << 20]);
+        written.expect("the oldest output is still read");
+    }
     let is_open = |handlers: &mut Handlers, pipe| {
         handlers.on_ready(pipe);
         handlers.deadline(Time::ZERO).is_some()

@@ -82,7 +82,15 @@ impl From<&InheritedRun> for Inherited {
             InheritedHandlers::Finished(result) => (result.status.as_str(), &*result.reason),
             InheritedHandlers::Ended => ("ended", ""),
         };
+        let exit_code = match &run.handlers {
+            InheritedHandlers::Finished(result) => result.exit_code,
+            InheritedHandlers::Running | InheritedHandlers::Ended => None,
+        };
         Self {
+            exit_code: exit_code
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+                .into(),
             id: run.id.to_string().into(),
             is_orderly: run.is_orderly,
             state: state.into(),
@@ -98,10 +106,13 @@ impl Inherited {
         let handlers = match &*self.state {
             b"running" => InheritedHandlers::Running,
             b"ended" => InheritedHandlers::Ended,
-            status => InheritedHandlers::Finished(RunResult::new(
-                RunStatus::from_name(status)?,
-                String::from_utf8_lossy(&self.reason),
-            )),
+            status => InheritedHandlers::Finished(RunResult {
+                exit_code: String::from_utf8_lossy(&self.exit_code).parse().ok(),
+                ..RunResult::new(
+                    RunStatus::from_name(status)?,
+                    String::from_utf8_lossy(&self.reason),
+                )
+            }),
         };
         Some(InheritedRun::new(RunId(id), self.is_orderly, handlers))
     }
@@ -116,6 +127,8 @@ pub enum RunRecord {
     Result(Name, RunResult),
     /// This member has left before its start, and gets another turn after all others.
     Deferred(Name),
+    /// This member had just left when the run began, and has stayed away. Its result, which follows, does not count.
+    Deselected(Name),
     /// This member matches, but has joined after the selection.
     Latecomer(Name),
     /// This member has restarted before its handlers ended.
@@ -147,6 +160,9 @@ impl RunRecord {
             Self::Deferred(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "deferred"),
+            Self::Deselected(name) => record
+                .field(b"From", name.as_bytes())
+                .field(b"Type", "deselected"),
             Self::Latecomer(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "joined"),
@@ -206,6 +222,7 @@ impl RunRecord {
             b"fetching" => Some(Self::Fetching(from, result())),
             b"interrupted" => Some(Self::Interrupted(from)),
             b"deferred" => Some(Self::Deferred(from)),
+            b"deselected" => Some(Self::Deselected(from)),
             b"joined" => Some(Self::Latecomer(from)),
             b"self-next" => Some(Self::AskerIsNext),
             b"self-stop" => Some(Self::AskerStops),

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use villein_core::internal::msgpack::{Encode, ReadError, Reader, Writer, nil_if_empty, structure};
 
 use super::codec::{
-    blob, blob_or_nil, bytes, map, omit_none, present, rings, text, unless_nil, version,
+    blob, blob_or_nil, bytes, map, omit_false, omit_none, present, rings, text, unless_nil, version,
 };
 use super::{Pairs, Rings};
 
@@ -34,6 +34,9 @@ structures! {
     /// The parameters of a query.
     #[derive(Eq)]
     Query {
+        /// Set if the client reads its records in order, so that `done` may follow the others at once. Only our
+        /// agents support this field.
+        7 b"DoneAtOnce" is_done_at_once: bool = Reader::boolean => omit_false,
         /// Names of the members to ask; empty for all.
         0 b"FilterNodes" filter_nodes: Vec<Vec<u8>> = Reader::list(text) => nil_if_empty,
         /// Patterns by tag.
@@ -98,6 +101,8 @@ structures! {
     /// An [`InheritedRun`](villein_core::run::InheritedRun) in a [`RunSelection`].
     #[derive(Eq)]
     Inherited {
+        /// The exit code of the last handler in decimal digits; empty if it is unknown.
+        4 b"ExitCode" exit_code: Vec<u8> = text,
         /// The id of the run.
         0 b"ID" id: Vec<u8> = text,
         /// Set if the agent process that started the run, and all later ones, stopped without crashing.

@@ -32,7 +32,7 @@ use crate::os::{sockets, sys, tokens};
 
 /// The bytes that may wait in the socket of an outbound stream. By default the system takes a whole
 /// state at once, which hides how the upload progresses.
-const UNSENT_BYTES_MAX: u32 = 16 << 10;
+const UNSENT_BYTES_MAX: u32 = 4 << 10;
 
 /// All gossip streams.
 #[derive(Debug, Default)]
@@ -58,6 +58,8 @@ pub(crate) struct Streams {
 struct Stream {
     socket: TcpStream,
     peer: IpAddr,
+    /// Set if we have opened it. Its upload then goes in small pieces, so that its progress shows.
+    is_outbound: bool,
     is_connecting: bool,
     frames: VecDeque<Box<[u8]>>,
     /// Bytes of the first frame that are already written.
@@ -323,11 +325,12 @@ impl Streams {
 }
 
 impl Stream {
-    const fn new(socket: TcpStream, peer: IpAddr, is_connecting: bool) -> Self {
+    const fn new(socket: TcpStream, peer: IpAddr, is_outbound: bool) -> Self {
         Self {
             socket,
             peer,
-            is_connecting,
+            is_outbound,
+            is_connecting: is_outbound,
             frames: VecDeque::new(),
             written: 0,
             queued: 0,
@@ -364,7 +367,11 @@ impl Stream {
         }
         while let Some(frame) = self.frames.front() {
             let rest = frame.get(self.written..).unwrap_or_default();
-            let Some(len) = attempt(|| self.socket.write(rest))? else {
+            let write = || match self.is_outbound {
+                true => sys::write_piece(&self.socket, rest),
+                false => self.socket.write(rest),
+            };
+            let Some(len) = attempt(write)? else {
                 break;
             };
             self.written += len;

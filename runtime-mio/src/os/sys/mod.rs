@@ -18,6 +18,13 @@ pub use unix::*;
 #[cfg(windows)]
 pub use windows::*;
 
+/// What a caller wants to do with a stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Direction {
+    Read,
+    Write,
+}
+
 /// The mode and the owner of a file. All are 0 on Windows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Permissions {

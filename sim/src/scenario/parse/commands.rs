@@ -109,6 +109,7 @@ pub(super) fn run(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     run.timeout = table.duration("timeout")?.unwrap_or(run.timeout);
     run.pause = table.duration("pause")?.unwrap_or_default();
     run.wait_for_restart = table.duration("wait_for_restart")?;
+    run.apply_default_batch();
     run.check()
         .map_err(|error| table.error(format!("run: {error}")))?;
     let nodes = names.nodes(table)?;

@@ -53,18 +53,18 @@ impl Bench {
     }
 
     fn blamed(&self) -> String {
-        let mut names = Vec::from_iter(self.rejected.0.iter().map(|((name, _), _)| lossy(name)));
+        let mut names = Vec::from_iter(self.rejected.0.iter().map(|(it, _)| lossy(&it.name)));
         names.sort();
         names.join(" ")
     }
 }
 
 #[test]
-fn a_rejected_change_keeps_its_entry_and_a_rejected_new_member_stays_out() {
+fn a_rejected_member_is_left_out_even_if_it_was_listed() {
     let mut bench = Bench::new(SERVERS, Some("a:1 b:1 c:1 d:1"));
     assert_eq!(
         bench.want("b:bad c:2 d:1 e:bad f:1").unwrap(),
-        "b:1 c:2 d:1 f:1"
+        "c:2 d:1 f:1"
     );
     assert_eq!(bench.blamed(), "b e");
     assert_eq!(bench.want("b:3 e:bad f:1").unwrap(), "b:3 f:1");
@@ -72,10 +72,10 @@ fn a_rejected_change_keeps_its_entry_and_a_rejected_new_member_stays_out() {
 }
 
 #[test]
-fn nobody_is_blamed_if_the_installed_list_fails_too() {
+fn nobody_is_blamed_if_the_check_accepts_nobody() {
     let mut bench = Bench::new(&format!("bad {SERVERS}"), Some("a:1 b:1"));
     assert_eq!(bench.want("b:2 c:1"), None);
-    assert_eq!((bench.blamed(), bench.checks), (String::new(), 1));
+    assert_eq!((bench.blamed(), bench.checks), (String::new(), 3));
 }
 
 #[test]
@@ -87,20 +87,34 @@ fn not_everybody_is_left_out() {
 
 #[test]
 fn checks_are_bounded_and_many_bad_members_do_not_delay_a_drain() {
-    let mut bench = Bench::new(SERVERS, Some("a:1 b:1"));
+    let good = String::from_iter((0..200).map(|number| format!("b{number}:1 ")));
     let bad = String::from_iter((0..100).map(|number| format!("c{number}:bad ")));
+    let mut bench = Bench::new(SERVERS, Some(&format!("a:1 {good}")));
     for _ in 0..10 {
-        bench.want(&format!("a:1 b:1 {bad} d:1"));
+        bench.want(&format!("a:1 {good} {bad} d:1"));
         assert!(bench.checks <= CHECKS_MAX);
     }
-    assert_eq!(bench.want(&format!("b:1 {bad} d:1")).unwrap(), "b:1 d:1");
-    assert_eq!((bench.rejected.0.len(), bench.checks), (100, 3));
+    assert_eq!(
+        bench.want(&format!("{good} {bad} d:1")).unwrap(),
+        format!("{good}d:1")
+    );
+    assert_eq!((bench.rejected.0.len(), bench.checks), (100, 2));
+}
+
+#[test]
+fn no_listed_member_is_left_out_for_lack_of_time() {
+    let port = |number| if number % 5 == 0 { "bad" } else { "2" };
+    let installed = String::from_iter((0..100).map(|it| format!("n{it}:1 ")));
+    let wanted = String::from_iter((0..100).map(|it| format!("n{it}:{} ", port(it))));
+    let mut bench = Bench::new(SERVERS, Some(&installed));
+    assert_eq!(bench.want(&wanted).unwrap().matches(":2").count(), 80);
+    assert!(bench.checks > CHECKS_MAX);
 }
 
 #[test]
 fn a_change_that_was_rejected_by_accident_gets_its_turn_again() {
     let mut bench = Bench::new(SERVERS, Some("a:1"));
-    let rejected = changes(&[], &list("b:bad c:1")).into_iter();
+    let rejected = list("b:bad c:1").into_iter();
     bench.rejected = Rejected(rejected.map(|it| (it, String::new())).collect());
     bench.want("a:1 b:bad c:1");
     assert_eq!(bench.want("a:1 b:bad c:1").unwrap(), "a:1 c:1");
@@ -132,40 +146,7 @@ fn a_value_that_cannot_be_rendered_costs_only_its_member() {
     assert_eq!(Bench::new(by_key, None).want("a:1 b:2").unwrap(), "one");
     let mut bench = Bench::new(source, None);
     assert_eq!(bench.want("a:2 b:x d:1").unwrap(), "aad");
-    assert_eq!(bench.want("a:1 b:x c:20000000 d:y").unwrap(), "ad");
-}
-
-#[test]
-fn a_new_watcher_does_not_empty_a_service_whose_part_of_the_template_is_wrong() {
-    for part in [
-        "bad",
-        "{{ m.tags.port + 1 }}",
-        "{{ members[9].name }}",
-        "{% set x = loop.frist.x %}",
-    ] {
-        let source = format!(
-            "{{% for m in members %}}{{{{ m.name }}}}{{% if m.name < 'c' %}}{part}{{% endif %}}{{% endfor %}}"
-        );
-        let mut bench = Bench::new(&source, None);
-        assert_eq!(bench.want("a:1 b:1 c:1 d:1"), None, "{part}");
-        assert_eq!(bench.blamed(), "");
-    }
-}
-
-#[test]
-fn a_new_watcher_leaves_out_a_member_that_fails_a_trailing_condition() {
-    let source = SERVERS.replace(" {%", "{% if m.tags.port | int > 5 %}!{% endif %} {%");
-    let output = Bench::new(&source, None).want("a:1 b:x c:9");
-    assert_eq!(output.unwrap(), "a:1 c:9!");
-    // If several fail there, the condition may be wrong.
-    assert_eq!(Bench::new(&source, None).want("a:1 b:x c:x"), None);
-}
-
-#[test]
-fn a_new_watcher_does_not_drop_the_only_member_of_a_service_for_a_typo() {
-    let source =
-        format!("{SERVERS}\n{{% for m in members if m.name == 'c' %}}\nbad\n{{% endfor %}}");
-    assert_eq!(Bench::new(&source, None).want("a:1 b:1 c:1"), None);
+    assert_eq!(bench.want("a:1 b:x c:20000000 d:y").unwrap(), "a");
 }
 
 #[test]
@@ -175,4 +156,41 @@ fn a_typo_that_only_a_new_member_reaches_blocks_no_drain() {
     let mut bench = Bench::new(source, Some("a:1 d:2"));
     assert_eq!(bench.want("a:1 b:x c:1").unwrap(), "1");
     assert_eq!(bench.blamed(), "b c");
+}
+
+#[test]
+fn a_known_bad_member_blocks_no_change_of_a_member_that_the_others_need() {
+    let needs = |name| {
+        format!("{{{{ 'bad' if not members | selectattr('name', 'eq', '{name}') | list }}}}")
+    };
+    let mut bench = Bench::new(
+        &[needs("a"), needs("z"), SERVERS.into()].concat(),
+        Some("a:1 b:1 z:1"),
+    );
+    bench.want("a:1 b:1 c:bad z:1");
+    assert_eq!(bench.want("a:1 c:bad z:2").unwrap(), "a:1 z:2");
+}
+
+#[test]
+fn members_that_were_rejected_together_return_together() {
+    let mut bench = Bench::new(SERVERS, Some("a:1 b:1 c:1 d:1"));
+    let rejected = list("b:1 c:1 d:1 e:bad").into_iter();
+    bench.rejected = Rejected(rejected.map(|it| (it, String::new())).collect());
+    assert_eq!(
+        bench.want("a:1 b:1 c:1 d:1 e:bad").unwrap(),
+        "a:1 b:1 c:1 d:1"
+    );
+}
+
+#[test]
+fn a_rejected_member_that_all_others_now_need_gets_its_turn() {
+    let one_primary =
+        "{{ 'bad' if members | selectattr('tags.port', 'eq', 'p') | list | length != 1 }}";
+    let mut bench = Bench::new(&[one_primary, SERVERS].concat(), Some("a:1 b:p c:1"));
+    let rejected = list("d:bad e:p").into_iter();
+    bench.rejected = Rejected(rejected.map(|it| (it, String::new())).collect());
+    assert_eq!(
+        bench.want("a:1 b:1 c:1 d:bad e:p").unwrap(),
+        "a:1 b:1 c:1 e:p"
+    );
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
@@ -15,16 +16,16 @@ use minijinja::{
     filters,
 };
 
-use super::{OUTPUT_BYTES_MAX, Part};
+use super::OUTPUT_BYTES_MAX;
 
 /// Steps of one rendering. The engine also charges for data, so this bounds memory too.
 const FUEL_MAX: u64 = 5_000_000;
 const RECURSION_MAX: usize = 100;
 /// `elif` branches, and operators in one expression. The engine's parser recurses for each, unchecked.
 const CHAIN_MAX: usize = 25_000;
-/// A variable that makes a trial rendering show which values are marked as safe (`selector.rs`). No
-/// template can spell its name.
-pub(super) const SHOWS_MARKS: &str = "shows marks";
+/// The blocks that minijinja 3.1 does not close at a `break` or `continue`. It then panics, or drops all
+/// later output.
+const UNLEAVABLE_BLOCKS: [&str; 4] = ["autoescape", "filter", "set", "with"];
 
 /// A compiled template. Its errors start with the file and the line.
 pub(in crate::commands::watch) struct Template {
@@ -37,6 +38,7 @@ pub(in crate::commands::watch) struct Template {
 impl Template {
     /// Fails for a syntax error.
     pub(super) fn compile(file: String, source: String) -> Result<Self, String> {
+        check_loop_controls(&file, &source)?;
         let mut template = Self {
             environment: Environment::new(),
             assigned: scan(&file, &source)?,
@@ -54,7 +56,16 @@ impl Template {
     pub(super) fn render(&self, context: Value) -> Result<Vec<u8>, Error> {
         let mut output = Bounded(Vec::new());
         let template = self.environment.get_template(&self.file)?;
-        template.render_captured_to(context, &mut output)?;
+        let render =
+            AssertUnwindSafe(|| template.render_captured_to(context, &mut output).map(drop));
+        // This kind makes it a mistake of the template.
+        let panicked = |_| {
+            Error::new(
+                ErrorKind::UnknownFunction,
+                "the template engine has panicked",
+            )
+        };
+        catch_unwind(render).map_err(panicked)??;
         Ok(output.0)
     }
 
@@ -66,35 +77,6 @@ impl Template {
             names.remove(known);
         }
         names.into_iter()
-    }
-
-    /// Returns the parts of the source that print something.
-    pub(super) fn printing_parts(&self, context: Value) -> BTreeSet<Part> {
-        let template = self.environment.get_template(&self.file);
-        let rendered = template.and_then(|it| it.render_with_spans(context));
-        let spans = rendered.into_iter().flat_map(|(_, spans)| spans);
-        spans
-            .map(|it| Part::new(it.line(), it.source_range()))
-            .collect()
-    }
-
-    /// Returns the first value that is printed at or after the place of an error, or else only its
-    /// line. Returns `None` for an undefined value that was not looked up by a key,
-    /// because no tag's value can explain that.
-    pub(super) fn part_after(error: &Error) -> Option<Part> {
-        let (source, place) = (error.template_source()?, error.range()?);
-        if error.kind() == ErrorKind::UndefinedError && !source.get(place.clone())?.contains('[') {
-            return None;
-        }
-        let Some(end) = source
-            .get(place.start..)?
-            .find("}}")
-            .map(|it| place.start + it)
-        else {
-            return Some(Part::new(error.line()?, 0..0));
-        };
-        let start = source[..end].rfind("{{")?;
-        Some(Part::new(source[..=start].lines().count(), start..end))
     }
 
     pub(super) fn describe(&self, error: &Error) -> String {
@@ -136,28 +118,51 @@ fn scan(file: &str, source: &str) -> Result<BTreeSet<String>, String> {
     Ok(assigned)
 }
 
-/// Returns `true` if an error may come from using the missing tag `key`, and not from a branch that
-/// its absence has chosen. Only the engine's message says which value was undefined.
-pub(super) fn is_about(error: &Error, key: &str) -> bool {
-    let detail = error.detail().unwrap_or_default();
-    match detail.split_once("` is undefined") {
-        Some((value, _)) => value.contains(key),
-        None => error.kind() == ErrorKind::UndefinedError || detail.contains("undefined"),
+/// Fails for a `break` or `continue` that would leave one of the [`UNLEAVABLE_BLOCKS`].
+fn check_loop_controls(file: &str, source: &str) -> Result<(), String> {
+    let mut tokens = tokenize(source, false, SyntaxConfig::default()).map_while(Result::ok);
+    let mut open = Vec::<&str>::new();
+    while let Some((token, span)) = tokens.next() {
+        if !matches!(token, Token::BlockStart) {
+            continue;
+        }
+        let Some((Token::Ident(word), _)) = tokens.next() else {
+            continue;
+        };
+        let rest = tokens.by_ref().map(|(token, _)| token);
+        // Only a `set` without a value begins a block. The arguments of its filters may have values.
+        let mut before_filters = rest.take_while(|it| !matches!(it, Token::BlockEnd | Token::Pipe));
+        let has_value = before_filters.any(|it| matches!(it, Token::Assign));
+        // A loop control in the `else` of a loop belongs to the loop around it.
+        let left_first = open
+            .iter()
+            .rfind(|it| !matches!(**it, "if" | "else"))
+            .copied();
+        match (word, open.last().copied()) {
+            ("set", _) if has_value => {}
+            ("else", Some("for")) => {
+                open.pop();
+                open.push(word);
+            }
+            ("endfor", Some("else")) => _ = open.pop(),
+            ("break" | "continue", _)
+                if let Some(block) = left_first
+                    && block != "for" =>
+            {
+                let problem = format!("`{word}` does not work inside the block `{block}`");
+                return Err(format!(
+                    "{file}:{}: {problem}. Move it before that block, or use `if`",
+                    span.start_line
+                ));
+            }
+            (_, Some(block)) if word.strip_prefix("end") == Some(block) => _ = open.pop(),
+            _ if matches!(word, "for" | "if") || UNLEAVABLE_BLOCKS.contains(&word) => {
+                open.push(word)
+            }
+            _ => {}
+        }
     }
-}
-
-/// Returns `true` if an error is inside a `{{ }}` that has no condition or comparison.
-pub(super) fn is_in_print(error: &Error) -> bool {
-    let expression = || {
-        let (source, at) = (error.template_source()?, error.range()?.start);
-        let start = source.get(..at)?.rfind("{{")?;
-        let text = source[start..].split("}}").next();
-        text.filter(|it| start + it.len() > at)
-    };
-    let decides = |word| ["if", "and", "or", "not", "in", "is", "bool"].contains(&word);
-    let is_gap = |it: char| !it.is_alphanumeric() && it != '_';
-    let compares = |text: &str| ["==", "!=", "<", ">"].iter().any(|it| text.contains(it));
-    expression().is_some_and(|it| !compares(it) && !it.split(is_gap).any(decides))
+    Ok(())
 }
 
 /// Returns `true` for an error that no member's data can cause.
@@ -205,9 +210,6 @@ fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
         // The only undefined value that the engine passes on is that of an `if` without `else`.
         if !value.is_undefined() {
             require_defined(state, value)?;
-        }
-        if value.is_safe() && state.lookup(SHOWS_MARKS).is_some() {
-            out.write_str("!")?;
         }
         escape_formatter(out, state, value)
     });

@@ -14,14 +14,11 @@ pub(in crate::commands::watch) fn load(source: impl AsRef<[u8]>) -> Result<Rende
 
 /// Returns the output, and the names that are left out.
 fn render(renderer: &Renderer, list: &[Member]) -> (Result<String, String>, String) {
-    let rendering = renderer.render(list, list, &[]);
+    let rendering = renderer.render(list, list);
     let mut names = Vec::from_iter(rendering.left_out.into_iter().map(|(.., name)| name));
     names.sort();
     let output = rendering.output.map(|it| lossy(&it));
-    (
-        output.map_err(RenderError::into_message),
-        lossy(&names.join(&b',')),
-    )
+    (output, lossy(&names.join(&b',')))
 }
 
 fn web(name: &str, tags: &[(&str, &str)]) -> Member {
@@ -102,7 +99,7 @@ fn fleet() -> [Member; 4] {
 }
 
 #[test]
-fn a_typo_in_the_part_for_one_service_is_blamed_on_nobody() {
+fn a_typo_is_not_blamed_on_a_missing_tag() {
     for (line, wanted) in [
         ("{{ m.name | lowr }}", "unknown filter"),
         ("{{ m.name is lowr }}", "unknown test"),
@@ -110,8 +107,6 @@ fn a_typo_in_the_part_for_one_service_is_blamed_on_nobody() {
         ("{{ m.tag.port }}", "`m.tag` is undefined"),
         ("{{ nmae }}", "`nmae` is undefined"),
         ("{{ [m.name, m.hots] | join }}", "undefined value"),
-        ("{{ m.tags.prot }}", "no selected member has the tag prot"),
-        ("{% if m.tags.bakup %}{% endif %}", "`is defined`"),
         // An optional tag that these members lack is not the cause.
         ("{{ m.tags.weight | default(1) }} {{ m.hots }}", "m.hots"),
         (
@@ -120,9 +115,9 @@ fn a_typo_in_the_part_for_one_service_is_blamed_on_nobody() {
         ),
         ("{{ m.hots if m.tags.backup is undefined }}", "m.hots"),
     ] {
-        let output = two_services(line).render(&fleet(), &fleet(), &[]).output;
+        let output = two_services(line).render(&fleet(), &fleet()).output;
         assert!(
-            matches!(&output, Err(RenderError::Mistake(it)) if it.contains(wanted)),
+            matches!(&output, Err(it) if it.contains(wanted)),
             "{line}: {output:?}"
         );
     }
@@ -175,41 +170,56 @@ fn replicas_stay_when_one_of_them_lacks_a_tag() {
         render(&renderer, &list),
         (Ok("1 db2:1<db1 ".into()), "db3,lb".into())
     );
-    let output = renderer.render(&list[1..], &list, &[]).output;
-    assert!(
-        matches!(output, Err(RenderError::Unexplained(..))),
-        "{output:?}"
+    let output = renderer.render(&list[1..], &list).output;
+    assert!(output.is_err(), "{output:?}");
+}
+
+#[test]
+fn a_missing_tag_in_a_condition_leaves_its_member_out() {
+    let (output, left_out) = render(
+        &two_services("{{ m.name }}{{ ' backup' if m.tags.backup }}"),
+        &fleet(),
+    );
+    assert_eq!(
+        (&*output.unwrap(), &*left_out),
+        ("web2 backup\napi1\n", "web1,web3")
     );
 }
 
 #[test]
-fn a_missing_tag_in_a_condition_does_not_leave_only_the_backup() {
-    for line in [
-        "{{ m.name }}{% if m.tags.backup %} backup{% endif %}",
-        "{{ m.name }}{{ ' backup' if m.tags.backup == 'yes' }}",
-        "{{ m.name }}{{ ' backup' if m.tags.backup | length > 2 }}",
-        "{{ m.name }}{{ ' backup' * (m.tags.backup == 'yes') }}",
-        "{{ m.name }}{{ not m.tags.backup }}",
-        "{{ m.name }}{{ ' backup' if 'y' in m.tags.backup }}",
-        "{{ m.name }}{{ ' backup=' ~ m.tags.backup if m.tags.backup }}",
+fn a_loop_control_that_the_engine_cannot_run_is_refused() {
+    let each = |text: &str| format!("{{% for m in members %}}\n{text}{{% endfor %}}");
+    for (block, end) in [
+        ("with a = 1", "with"),
+        ("filter lower", "filter"),
+        ("set a", "set"),
+        ("set a | indent(width=2)", "set"),
+        ("autoescape true", "autoescape"),
     ] {
-        let (output, left_out) = render(&two_services(line), &fleet());
-        let error = output.expect_err(line);
+        let inside = |text| each(&format!("{{% {block} %}}{text}{{% end{end} %}}"));
+        let error = load(inside("{% if m.name == 'b' %}{% continue %}{% endif %}"))
+            .err()
+            .expect(block);
         assert!(
-            error.starts_with("for web1, ") && error.ends_with("`is defined`"),
+            error.starts_with("FILE:2: `continue` does not work"),
             "{error}"
         );
-        assert_eq!(left_out, "");
+        assert!(load(inside("{% for i in [] %}{% else %}{% break %}{% endfor %}")).is_err());
+        assert!(
+            load(inside(
+                "{% for i in [1] %}{% if i %}{% else %}{% break %}{% endif %}{% endfor %}"
+            ))
+            .is_ok()
+        );
+        assert!(
+            load(inside("{% for i in [1] %}{% break %}{% endfor %}")).is_ok(),
+            "{block}"
+        );
     }
-}
-
-#[test]
-fn a_missing_tag_in_a_numeric_condition_is_an_error() {
-    for test in ["", "== 0", "> 5"] {
-        let line = format!("{{{{ m.name }}}}{{{{ ' up' if m.tags.port | int {test} }}}}");
-        let (output, _) = render(&two_services(&line), &fleet());
-        assert!(output.expect_err(&line).starts_with("for web3, "));
-    }
+    let after =
+        "{% set a = 1 %}{% with b = 2 %}{% endwith %}{% raw %}{% with %}{% endraw %}{% break %}";
+    assert!(load(each(after)).is_ok());
+    assert!(load(each("{{ loop.cycle() }}")).is_err());
 }
 
 #[test]
@@ -221,7 +231,7 @@ fn a_reload_keeps_members_whose_names_are_part_of_a_word() {
         ))
         .unwrap()
     });
-    let installed = old.render(&fleet(), &fleet(), &[]);
+    let installed = old.render(&fleet(), &fleet());
     let reload =
         |it: &Renderer| it.require_members(&old, &installed, &fleet(), &fleet(), &BTreeSet::new());
     assert!(reload(&old).is_ok());
@@ -242,7 +252,7 @@ fn a_member_that_would_print_only_indentation_is_left_out() {
 fn hundreds_of_members_may_lack_a_tag() {
     let tags: [&[_]; 2] = [&[], &[("port", "80")]];
     let list = Vec::from_iter((0..200).map(|it| web(&format!("n{it}"), tags[it % 2])));
-    let rendering = load(SERVERS).unwrap().render(&list, &list, &[]);
+    let rendering = load(SERVERS).unwrap().render(&list, &list);
     assert!(rendering.output.is_ok() && rendering.members.iter().all(|it| !it.tags.is_empty()));
     assert_eq!(rendering.members.len(), 100);
 }

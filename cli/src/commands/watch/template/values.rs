@@ -56,8 +56,6 @@ pub(super) struct Lookups {
     /// The member of the last lookup.
     pub(super) member: usize,
     pub(super) substitutes: BTreeMap<Miss, Value>,
-    /// Each of these serves one lookup, before `substitutes` applies.
-    pub(super) first_substitutes: Vec<(Miss, Value)>,
 }
 
 /// A member, or its tags.
@@ -104,10 +102,7 @@ impl Object for View {
             let key = key.to_owned();
             let miss = Miss { member, scope, key };
             lookups.misses.push(miss.clone());
-            match lookups.first_substitutes.pop_if(|(it, _)| *it == miss) {
-                Some((_, value)) => Some(value),
-                None => lookups.substitutes.get(&miss).cloned(),
-            }
+            lookups.substitutes.get(&miss).cloned()
         })
     }
 

@@ -16,10 +16,10 @@ fn a_port_that_fails_the_check_blocks_no_drain_even_after_a_restart() {
     let watcher = site.watch(&line);
     site.wait_for("list", "web1:8080 web2:8080 web3:8080 ");
     web3.ask(&["tags", "-set", "port=80800"]);
-    let warning = "Keeping the installed entry of web3: the check has failed";
+    let warning = "Left out web3: the check has failed";
     watcher.output.wait_for(warning);
     web1.ask(&["tags", "-set", "role=drained"]);
-    site.wait_for("list", "web2:8080 web3:8080 ");
+    site.wait_for("list", "web2:8080 ");
     let log = watcher.end_by(Signal::TERM, 0);
     assert_eq!(log.matches(warning).count(), 1, "{log}");
 
@@ -76,10 +76,7 @@ fn a_hidden_tag_and_a_member_that_is_left_out_are_logged_once() {
     let watcher = site.watch(LIST);
     site.wait_for("list", "web1:8080 web2:8080 ");
     web2.ask(&["tags", "-set", "port=80,443"]);
-    watcher
-        .output
-        .wait_for("Keeping the installed entry of web2");
-    web2.ask(&["tags", "-delete", "port"]);
+
     site.wait_for("list", "web1:8080 ");
     web1.ask(&["tags", "-set", "port=81"]);
     site.wait_for("list", "web1:81 ");
@@ -90,7 +87,7 @@ fn a_hidden_tag_and_a_member_that_is_left_out_are_logged_once() {
 }
 
 #[test]
-fn a_restart_waits_with_a_template_that_loses_most_members() {
+fn the_file_stays_while_most_members_would_be_left_out() {
     let site = Site::new(net!());
     let servers = [1, 2, 3].map(|number| site.web(number));
     site.folder.write("list", "web1 web2 web3");
@@ -102,6 +99,13 @@ fn a_restart_waits_with_a_template_that_loses_most_members() {
     assert_eq!(site.read("list"), "web1 web2 web3");
     servers[1].ask(&["tags", "-set", "zone=b"]);
     site.wait_for("list", "web1:a web2:b ");
+    servers[1].ask(&["tags", "-delete", "zone"]);
+    watcher.output.wait_until("a second refusal", |log| {
+        log.rsplit("Wrote list")
+            .next()
+            .is_some_and(|it| it.contains("more than half"))
+    });
+    assert_eq!(site.read("list"), "web1:a web2:b ");
 }
 
 #[test]
@@ -112,9 +116,7 @@ fn sighup_accepts_a_template_for_a_renamed_tag() {
     let watcher = site.watch(LIST);
     site.wait_for("list", "web1:8080 ");
     web1.ask(&["tags", "-delete", "port", "-set", "http=81"]);
-    watcher
-        .output
-        .wait_for("Keeping the installed entry of web1");
+    watcher.output.wait_for("Left out web1");
     site.folder.write("t.j2", &PORTS.replace("port", "http"));
     watcher.signal(Signal::HUP);
     site.wait_for("list", "web1:81 ");

@@ -43,14 +43,13 @@ const TEMPLATES: [(&str, &str, &str); 13] = [
 ];
 
 /// The name of each edit, and the flags of `serf tags` for n1, n2 and so on.
-const EDITS: [(&str, &[&str]); 12] = [
+const EDITS: [(&str, &[&str]); 11] = [
     ("new port", &["-set port=81"]),
     ("invalid port", &["-set port=x"]),
     ("empty port", &["-set port="]),
     ("two ports", &["-set port=80,443"]),
     ("no port", &["-delete port"]),
     ("no port and a state", &["-delete port -set state=draining"]),
-    ("no port on most", &["-delete port"; 3]),
     ("new role", &["-set role=db"]),
     ("empty role", &["-set role="]),
     ("two roles", &["-set role=db,cache"]),

@@ -34,6 +34,7 @@ mod lane;
 mod pace;
 mod unproven;
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -48,7 +49,7 @@ use crate::base::types::{Name, Slot};
 use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::timer::Timer;
 use crate::swim::Swim;
-use crate::wire::{Encoding, Message, SerfMessage, UserEvent};
+use crate::wire::{Encoding, Message, Query, SerfMessage, UserEvent};
 
 use event_push::EventPush;
 pub(in crate::serf) use event_push::EventWindow;
@@ -221,6 +222,14 @@ impl Direct {
             }
         }
         true
+    }
+
+    /// Queues a query for all members if it fits into a datagram. Returns `false` if the caller has to gossip it.
+    pub(in crate::serf) fn add_small_query(&mut self, ctx: &Ctx<'_>, query: &Query) -> bool {
+        let message = encode(SerfMessage::Query(Box::new(query.clone())));
+        self.is_enabled
+            && fits_datagram(ctx, message.len())
+            && self.queries.push_if_room(ctx.now, message, None)
     }
 
     /// Returns the member's name if a stream to it is allowed. The budgets for unproven members

@@ -56,6 +56,8 @@ pub(crate) struct Clients {
     paused: BTreeSet<RequestId>,
     /// The earliest time at which the client of a run misses its heartbeat.
     heartbeat_due: Option<Time>,
+    /// The queries whose last record is delayed, in the order in which they are due.
+    ending: VecDeque<replies::EndingQuery>,
 }
 
 impl Clients {
@@ -68,6 +70,7 @@ impl Clients {
             actions: 0,
             paused: BTreeSet::new(),
             heartbeat_due: None,
+            ending: VecDeque::new(),
         })
     }
 
@@ -84,7 +87,8 @@ impl Clients {
     }
 
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        earliest([self.rpc.deadline(now), self.heartbeat_due])
+        let ending = self.ending.front().map(|it| it.at);
+        earliest([self.rpc.deadline(now), self.heartbeat_due, ending])
     }
 
     /// Accepts new clients, executes requests and sends queued data. Returns `true` if it has given
@@ -117,6 +121,7 @@ impl Clients {
         }
         self.rpc.limit_partial_requests(context.logger);
         self.rpc.log_missed(context.logger);
+        self.finish_queries(context);
         self.flush(context);
         self.end_queries(context);
         self.pace_queries(context);

@@ -10,17 +10,35 @@ use villein::internal::log::Logger;
 use villein_core::error::CommandError;
 use villein_core::internal::command::JoinErrors;
 use villein_core::internal::go::quoted::GoQuoted;
-use villein_core::run::RunUpdate;
-use villein_core::{Event, Loss, Missed, Name, Reply};
+use villein_core::internal::phrases::NotAlive;
+use villein_core::run::{RunResult, RunStatus, RunUpdate};
+use villein_core::{Event, Loss, Missed, Name, Reply, Time};
 
 use crate::context::{Context, Pending};
+use crate::limits::QUERY_DONE_DELAY;
 use crate::rpc::clients::Clients;
 use crate::rpc::views::{self, names};
 use crate::rpc_protocol::{
     self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,
 };
 
+/// A query that has ended, and whose last record waits for [`QUERY_DONE_DELAY`].
+pub(super) struct EndingQuery {
+    pub(super) at: Time,
+    client: u64,
+    seq: u64,
+}
+
 impl Clients {
+    /// Sends the last records of queries that are due.
+    pub(super) fn finish_queries(&mut self, context: &mut Context<'_>) {
+        while let Some(query) = self.ending.pop_front_if(|it| it.at <= context.now) {
+            let EndingQuery { client, seq, .. } = query;
+            self.rpc
+                .query_record(client, seq, &QueryRecord::Done, context.logger);
+        }
+    }
+
     fn reply(&mut self, context: &mut Context<'_>, id: u64, reply: &rpc::Reply) {
         if let Some(client) = self.rpc.client(id) {
             client.session.reply(reply);
@@ -60,6 +78,14 @@ impl Clients {
                 let from = from.as_bytes().to_vec();
                 let payload = views::payload(&payload);
                 return record(QueryRecord::Response { from, payload });
+            }
+            Reply::QueryDone if matches!(request, Request::Query(it) if !it.is_done_at_once) => {
+                let at = context.now + QUERY_DONE_DELAY;
+                return self.ending.push_back(EndingQuery {
+                    at,
+                    client: id,
+                    seq,
+                });
             }
             Reply::QueryDone => return record(QueryRecord::Done),
             Reply::Keys(outcome) => {
@@ -158,6 +184,14 @@ impl Clients {
             | RunUpdate::Fetching(..)
             | RunUpdate::AskerStops
                 if run.heartbeat == 0 => {}
+            RunUpdate::Deselected(name) => {
+                if run.heartbeat > 0 {
+                    send(RunRecord::Deselected(name.clone()));
+                }
+                // A client that does not know that record still gets a result for each member.
+                let left = RunResult::new(RunStatus::Unreachable, NotAlive::Left.to_string());
+                send(RunRecord::Result(name, left));
+            }
             RunUpdate::Interrupted(name) => send(RunRecord::Interrupted(name)),
             RunUpdate::Deferred(name) => send(RunRecord::Deferred(name)),
             RunUpdate::Latecomer(name) => send(RunRecord::Latecomer(name)),

@@ -237,6 +237,7 @@ pub(super) fn request(command: &str, body: &Json) -> Option<Request> {
         },
         "leave" => Request::Leave,
         "query" => Request::Query(Query {
+            is_done_at_once: false,
             filter_nodes: texts(&body["FilterNodes"]),
             filter_tags: pairs(&body["FilterTags"]),
             request_ack: flag("RequestAck"),

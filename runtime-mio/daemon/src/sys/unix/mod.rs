@@ -25,7 +25,7 @@ use std::os::unix::ffi::OsStringExt as _;
 pub(crate) use descriptors::descriptor_limit;
 pub use descriptors::raise_descriptor_limit;
 pub use kernel::HAS_SYSTEMD;
-pub(crate) use kernel::{bind_multicast, tcp_client};
+pub(crate) use kernel::{bind_multicast, memory_file, tcp_client};
 pub use process::{detach, shell_assignment, shell_variable};
 use rustix::process::geteuid;
 pub use signals::{
@@ -82,5 +82,5 @@ pub fn stdout() -> io::Result<impl io::Write + Send> {
     io::stdout()
         .as_fd()
         .try_clone_to_owned()
-        .map(std::fs::File::from)
+        .map(|it| villein::internal::os::stdio::Blocking(std::fs::File::from(it)))
 }

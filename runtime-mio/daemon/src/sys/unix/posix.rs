@@ -11,6 +11,11 @@ use crate::sys::{TcpClient, wildcard};
 /// Whether services usually run under systemd.
 pub const HAS_SYSTEMD: bool = false;
 
+/// Fails, because this system has no files in memory.
+pub(crate) fn memory_file(_bytes: &[u8]) -> io::Result<std::fs::File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Binds a socket to the port of a multicast group, which other programs share. A socket bound to
 /// the group itself could not answer, because these kernels would use the group as the source.
 pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<()> {

@@ -21,7 +21,7 @@ use villein_core::internal::phrases::{Killed, Signal as Named};
 
 use super::descriptors;
 use crate::sys::Ending;
-use villein::internal::os::threads::Watched;
+use villein::internal::os::threads::{self, Watched};
 
 /// The program that runs command lines.
 pub(crate) const SHELL: &str = "/bin/sh";
@@ -97,9 +97,36 @@ pub(crate) fn feed_after_exit(input: Writer) -> io::Result<Writer> {
 
 #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
 fn spawn_cat(from: Stdio, to: Stdio) -> io::Result<()> {
+    cat(from, to).spawn().map(drop)
+}
+
+/// Does the same as [`drain_after_exit`] while the agent goes on. A thread starts the process and reaps it.
+#[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
+pub(crate) fn drain_in_background(output: Reader) -> io::Result<()> {
+    const STACK_BYTES: usize = 128 << 10;
+    output.set_nonblocking(false)?;
+    let mut output = File::from(OwnedFd::from(output));
+    let drain = move || {
+        let child = output
+            .try_clone()
+            .and_then(|it| cat(it.into(), Stdio::null()).spawn());
+        match child {
+            Ok(mut child) => {
+                drop(output);
+                _ = child.wait();
+            }
+            // The limit on processes is reached. Closing the pipe would kill the writer.
+            Err(_) => _ = io::copy(&mut output, &mut io::sink()),
+        }
+    };
+    threads::spawn("drain", STACK_BYTES, drain).map(drop)
+}
+
+fn cat(from: Stdio, to: Stdio) -> Command {
     let mut cat = shell("exec cat");
     cat.stdin(from).stdout(to).stderr(Stdio::null());
-    detach(cat.current_dir("/")).spawn().map(drop)
+    detach(cat.current_dir("/"));
+    cat
 }
 
 /// Lets another thread end a process and its group while [`run`] waits for them.

@@ -77,6 +77,11 @@ pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<(
     socket.bind(&super::wildcard(group).into())
 }
 
+/// Fails, because this system has no files in memory.
+pub(crate) fn memory_file(_bytes: &[u8]) -> io::Result<std::fs::File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Returns a writer for standard output.
 ///
 /// # Errors

@@ -68,6 +68,11 @@ pub(crate) fn drain_after_exit(_: Reader) -> io::Result<()> {
     Ok(())
 }
 
+/// Fails, because no other process can take the pipe.
+pub(crate) fn drain_in_background(_: Reader) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub(crate) const fn feed_after_exit(input: Writer) -> io::Result<Writer> {
     Ok(input)
 }

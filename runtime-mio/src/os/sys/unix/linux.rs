@@ -40,6 +40,15 @@ pub(crate) fn limit_unsent(socket: &mio::net::TcpStream, bytes: u32) {
     let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
 }
 
+/// Writes the start of `bytes`. Linux applies [`limit_unsent`] only when it begins a new buffer, and would fill
+/// each with tens of kilobytes. `MSG_EOR` keeps it from merging the pieces.
+pub(crate) fn write_piece(socket: &mio::net::TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    use rustix::net::{SendFlags, send};
+    const PIECE_BYTES: usize = 4 << 10;
+    let piece = bytes.get(..PIECE_BYTES).unwrap_or(bytes);
+    Ok(send(socket, piece, SendFlags::EOR | SendFlags::NOSIGNAL)?)
+}
+
 /// Returns an error's number on Linux, which the core and recordings use on all systems.
 pub(crate) fn linux_errno(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or_default()

@@ -10,12 +10,15 @@ use std::io;
 use std::path::PathBuf;
 
 use getifaddrs::{Interface, InterfaceFlags};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use socket2::Socket;
 
-pub(crate) use kernel::{limit_unsent, linux_errno, wall_seconds};
+use super::Direction;
+
+pub(crate) use kernel::{limit_unsent, linux_errno, wall_seconds, write_piece};
 pub use kernel::{read_proc, time_with_sleep};
-pub use std::os::fd::AsFd as AsSocket;
+pub use std::os::fd::{AsFd as AsSocket, AsFd as AsStream};
 
 /// The flag of an interface whose addresses may be advertised.
 pub(crate) const INTERFACE_UP: InterfaceFlags = InterfaceFlags::UP;
@@ -28,6 +31,18 @@ pub const HAS_POSIX_SHELL: bool = true;
 /// Returns the name of an interface, as in Go.
 pub fn interface_name(interface: &Interface) -> &str {
     &interface.name
+}
+
+/// Waits until a non-blocking stream is ready, or until a signal arrives.
+pub(crate) fn wait_for_stream(stream: &impl AsStream, direction: Direction) -> io::Result<()> {
+    let flags = match direction {
+        Direction::Read => PollFlags::IN,
+        Direction::Write => PollFlags::OUT,
+    };
+    match poll(&mut [PollFd::new(stream, flags)], None) {
+        Ok(_) | Err(Errno::INTR) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns the directory of the files `hosts` and `services`.

@@ -36,6 +36,11 @@ pub(crate) fn wall_seconds() -> i64 {
 /// Does nothing, so the size of the send buffer is the limit.
 pub(crate) const fn limit_unsent(_socket: &mio::net::TcpStream, _bytes: u32) {}
 
+/// Writes as much as the socket takes.
+pub(crate) fn write_piece(mut socket: &mio::net::TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    io::Write::write(&mut socket, bytes)
+}
+
 /// Returns `None`, because there is no `/proc`.
 pub const fn read_proc(_name: &str) -> Option<String> {
     None

@@ -9,9 +9,10 @@ use std::time::Duration;
 use getifaddrs::{Interface, InterfaceFlags};
 use socket2::Socket;
 
+use super::Direction;
 use crate::os::clock::Clock;
 
-pub use std::os::windows::io::AsSocket;
+pub use std::os::windows::io::{AsHandle as AsStream, AsSocket};
 
 /// getifaddrs sets `UP` also for an unplugged adapter.
 pub(crate) const INTERFACE_UP: InterfaceFlags = InterfaceFlags::RUNNING;
@@ -38,6 +39,16 @@ pub(crate) fn etc() -> PathBuf {
 
 /// Does nothing, so the size of the send buffer is the limit.
 pub(crate) const fn limit_unsent(_socket: &mio::net::TcpStream, _bytes: u32) {}
+
+/// Writes as much as the socket takes.
+pub(crate) fn write_piece(mut socket: &mio::net::TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    io::Write::write(&mut socket, bytes)
+}
+
+/// Fails, because a standard stream cannot be polled. It always blocks here.
+pub(crate) fn wait_for_stream(_stream: &impl AsStream, _: Direction) -> io::Result<()> {
+    Err(io::ErrorKind::WouldBlock.into())
+}
 
 /// Returns `None`, because there is no `/proc`.
 pub const fn read_proc(_name: &str) -> Option<String> {
