@@ -12,7 +12,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use villein::internal::os::stdio;
 use villein_core::Time;
 
 use self::stored::Stored;
@@ -52,7 +51,7 @@ pub fn snapshot(path: impl AsRef<Path>) -> Result<String, SnapshotError> {
         report: failed.report,
         exit_code: failed.exit_code,
     })?;
-    let warn = |text: String| _ = stdio::stderr().write_all(text.as_bytes());
+    let warn = |text: String| _ = std::io::stderr().write_all(text.as_bytes());
     warn(taken.warning_lines(&scenario));
     if let Some(difference) = stored.and_then(|it| it.difference(&scenario, &taken)) {
         return Err(SnapshotError {

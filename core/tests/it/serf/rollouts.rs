@@ -149,12 +149,23 @@ fn a_run_goes_on_without_a_member_that_stays_away_unless_it_is_meant_for_that_on
 
 #[test]
 fn a_member_that_returns_with_other_tags_takes_no_part() {
-    let mut cluster = after_a_leave(|run| run.tags = vec![("role".into(), Vec::new())]);
-    cluster.start(2, 2);
-    cluster.command(2, Command::ReplaceTags(tags(&[("role", "db")])));
-    cluster.join(2, 0);
-    cluster.run(3 * SECOND);
-    assert_eq!(results(&cluster), "n2 deferred; n1 ok; n2 deselected; done");
+    fn without_role(run: &mut Run) {
+        run.tags = vec![("role".into(), Vec::new())];
+    }
+    let alone = after_a_leave(|run| {
+        without_role(run);
+        run.exclude.push(name(1));
+    });
+    for (mut cluster, wanted) in [
+        (after_a_leave(without_role), "n1 ok; n2 deselected"),
+        (alone, "n2 unreachable, it has returned with other tags"),
+    ] {
+        cluster.start(2, 2);
+        cluster.command(2, Command::ReplaceTags(tags(&[("role", "db")])));
+        cluster.join(2, 0);
+        cluster.run(3 * SECOND);
+        assert_eq!(results(&cluster), format!("n2 deferred; {wanted}; done"));
+    }
 }
 
 #[test]

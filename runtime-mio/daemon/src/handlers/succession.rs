@@ -69,6 +69,8 @@ enum Fate {
     /// It has ended by itself, and may have left its exit code.
     Ended(Option<i32>),
     TimedOut,
+    /// It has timed out, but has started this agent.
+    Outlasted,
     /// It has timed out, but runs as another user.
     Unstoppable,
     /// It has no timeout, and has kept its place for [`ADOPTED_WAIT_MAX`].
@@ -200,6 +202,9 @@ impl Succession {
             Fate::Ended(None) => logger.info(format_args!(
                 "agent: Adopted script '{line}' has ended. Its exit code is unknown"
             )),
+            Fate::Outlasted => logger.warn(format_args!(
+                "agent: Script '{line}' has timed out, but is not ended, because it has started this agent"
+            )),
             Fate::TimedOut => logger.error(format_args!(
                 "agent: Adopted script '{line}' has timed out, and was ended"
             )),
@@ -237,7 +242,7 @@ impl Succession {
             }
             Fate::Ended(None) => InheritedHandlers::Ended,
             Fate::TimedOut => finished(RunStatus::Timeout, "", None),
-            Fate::Unstoppable | Fate::Released => {
+            Fate::Outlasted | Fate::Unstoppable | Fate::Released => {
                 finished(RunStatus::Timeout, "the handler still runs", None)
             }
         };
@@ -377,7 +382,7 @@ impl Adopted {
             return self.poll_code(exit_codes);
         }
         match self.handler.limit? {
-            Limit::Timeout(at) if now >= at && self.is_only_watched => Some(Fate::Ended(None)),
+            Limit::Timeout(at) if now >= at && self.is_only_watched => Some(Fate::Outlasted),
             Limit::Timeout(at) if now >= at => {
                 process.terminate();
                 self.kill_at = Some(now + HANDLER_KILL_DELAY);
