@@ -51,7 +51,7 @@ pub fn read(file: &Path) -> Result<Option<String>, String> {
 }
 
 /// Returns `true` if a stored snapshot says the same as a new one. The files of earlier releases can have
-/// a whole value where the new one has it [shortened].
+/// a whole value where the new one has it shortened.
 pub fn is_same(mut stored: &str, mut new: &str) -> bool {
     while let Some((start, bytes)) = first_shortened(new) {
         let whole = stored.get(start..start.saturating_add(bytes));
