@@ -5,7 +5,7 @@
 
 Each program is the agents and the command. The real agents encrypt. The mocked members only answer
 probes and push/pulls, so only commands that need no answer from them are timed there. The script
-has a network namespace of its own, and takes about eight minutes.
+has a network namespace of its own, and takes about a quarter of an hour.
 """
 
 import random

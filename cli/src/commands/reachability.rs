@@ -68,6 +68,7 @@ impl ClientCommand for Reachability {
         exit_when_interrupted()?;
         // Every agent acknowledges this query, and passes it to no handler.
         let query = rpc::Query {
+            is_done_at_once: true,
             request_ack: true,
             name: b"_serf_ping".to_vec(),
             ..rpc::Query::default()
