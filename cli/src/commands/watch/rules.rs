@@ -8,6 +8,7 @@
 //!
 //! 1. A member whose entry cannot be rendered or checked is left out (`template/blame.rs`, `partial.rs`).
 //! 2. If that would leave out more than half of the selected live members, or all members, nothing is installed.
+//!    Members that would have no entry anyway do not count, such as all but one in a template for the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -76,10 +77,17 @@ impl Rules<'_> {
                 .filter(|it| !missing.contains(&it.name)),
         );
         let is_left_out = |it: &&&Member| !(listed.contains(&it.name) || omits && is_failing(it));
-        let left_out = Vec::from_iter(live.iter().filter(is_left_out).map(|it| it.name.clone()));
-        if left_out.len() * 2 <= live.len() {
+        let left_out = Vec::from_iter(live.iter().filter(is_left_out).copied());
+        let is_tolerable = |count: usize| count * 2 <= live.len();
+        let installed = names(self.installed.unwrap_or_default());
+        let (lost, others): (Vec<&Member>, Vec<_>) =
+            left_out.iter().partition(|it| installed.contains(&it.name));
+        if is_tolerable(left_out.len())
+            || is_tolerable(lost.len()) && self.renderer.has_no_entry_for(&others, list)
+        {
             return Ok(());
         }
+        let left_out = Vec::from_iter(left_out.iter().map(|it| it.name.clone()));
         Err(format!(
             "errors would leave out {}, more than half of the members, so the output stays as it is. \
              Fix the template or their tags, or select the others with -tag",

@@ -99,6 +99,31 @@ impl Renderer {
         }
     }
 
+    /// Returns `true` if `others` would add nothing to the output for `list`, even if they had the tags that the
+    /// template asks them for.
+    pub(super) fn has_no_entry_for(&self, others: &[&Member], list: &[Member]) -> bool {
+        let Self::Template(_, template) = self else {
+            return false;
+        };
+        let mut longer = Vec::from_iter(list.iter().chain(others.iter().copied()).cloned());
+        let mut trial = search(template, &longer, list);
+        if trial.render().is_err() {
+            return false;
+        }
+        for member in &mut longer[list.len()..] {
+            for key in &trial.lacking {
+                member
+                    .tags
+                    .entry(key.as_str().into())
+                    .or_insert_with(|| b"unset".into());
+            }
+        }
+        let rendering = self.render(&longer, list);
+        // A loop may print blank space for each member.
+        let printed = |it: Rendering| it.output.map(|output| words(&output));
+        rendering.left_out.is_empty() && printed(rendering) == printed(self.render(list, list))
+    }
+
     /// Renders `list`. Fails if that loses a member that the `old` template has `installed`, apart
     /// from those that are `missing`.
     pub(super) fn require_members(
@@ -176,6 +201,7 @@ fn search<'a>(template: &'a Template, list: &[Member], selected: &'a [Member]) -
         list: list.into(),
         selected,
         blamed: BTreeMap::new(),
+        lacking: BTreeSet::new(),
     }
 }
 

@@ -70,6 +70,8 @@ fn a_reload_names_an_edited_keyring_or_tags_file() {
     folder.write("keyring", &format!("{:?}", [OTHER_KEY, KEY, THIRD_KEY]));
     assert_eq!(edited(), [&keyring, &tags]);
     agent.ask(&["tags", "-set", "role=cache"]);
+    // This line names the file too, and must not count as one of the reload.
+    agent.process.output.wait_for("tags.edited-1");
     assert_eq!(edited(), [&keyring]);
 
     for broken in [KEY, &format!("[\"{KEY}x\"]"), &format!("[\"{KEY}\",]")] {

@@ -32,6 +32,8 @@ pub(super) struct Search<'a> {
     pub(super) selected: &'a [Member],
     /// The members that are left out, by their index, each with the reason.
     pub(super) blamed: BTreeMap<usize, String>,
+    /// The keys of the tags that they lack.
+    pub(super) lacking: BTreeSet<String>,
 }
 
 type Failure = (Error, Lookups);
@@ -76,6 +78,7 @@ impl Search<'_> {
             for miss in needed.iter().filter(is_alike) {
                 self.blamed.insert(miss.member, reason.clone());
             }
+            self.lacking.insert(cause.key.clone());
             explained.insert(reason);
         }
     }
