@@ -99,7 +99,7 @@ impl Renderer {
         }
     }
 
-    /// Returns `true` if `others` would add nothing to the output for `list`, even if they had the tags that the
+    /// Returns `true` if `list` has entries, and `others` would add none even if they had the tags that the
     /// template asks them for.
     pub(super) fn has_no_entry_for(&self, others: &[&Member], list: &[Member]) -> bool {
         let Self::Template(_, template) = self else {
@@ -112,16 +112,20 @@ impl Renderer {
         }
         for member in &mut longer[list.len()..] {
             for key in &trial.lacking {
-                member
-                    .tags
-                    .entry(key.as_str().into())
-                    .or_insert_with(|| b"unset".into());
+                let value = member.tags.entry(key.as_str().into()).or_default();
+                if value.is_empty() {
+                    *value = b"unset".into();
+                }
             }
         }
         let rendering = self.render(&longer, list);
         // A loop may print blank space for each member.
         let printed = |it: Rendering| it.output.map(|output| words(&output));
-        rendering.left_out.is_empty() && printed(rendering) == printed(self.render(list, list))
+        let wanted = printed(self.render(list, list));
+        // If nobody has an entry, the tag has probably been lost where it was needed.
+        rendering.left_out.is_empty()
+            && printed(rendering) == wanted
+            && wanted != printed(self.render(&[], list))
     }
 
     /// Renders `list`. Fails if that loses a member that the `old` template has `installed`, apart

@@ -178,9 +178,14 @@ fn at_most_half_of_the_live_members_are_left_out() {
 fn members_that_would_have_no_entry_do_not_count_as_left_out() {
     let leader = "{% if m.tags.leader == 'true' %}{{ m.name }}{% endif %}";
     let mut watcher = Watcher::new(leader);
-    for (members, wanted) in [("a b/leader=true c d", "b"), ("a b c/leader=true d", "c")] {
+    for (members, wanted) in [
+        ("a b/leader=true c d", "b"),
+        ("a b/leader= c/leader=true d", "c"),
+        ("a b/leader= c d/leader=true", "d"),
+    ] {
         assert_eq!(watcher.want(members).unwrap(), wanted);
     }
+    assert_eq!(Watcher::new(leader).want("a/leader=false b c"), None);
     // These would have an entry if they had a port.
     let mut watcher =
         Watcher::new("{% if m.tags.drain is undefined %}{{ m.tags.port }}{% endif %}");
