@@ -24,7 +24,7 @@ from mock_cluster.wire import Member
 from villein import script
 from villein.agent import KEYS, Agent, wait_until
 from villein.namespace import enter_network_namespace
-from villein.original import hashicorp_serf
+from villein.original import hashicorp_serf, is_villein
 
 # The mock listens on the default port of all addresses.
 GOSSIP_PORT = 7900
@@ -40,7 +40,7 @@ class Timer:
 
     def __init__(self, program: str) -> None:
         self.program = program
-        self.is_villein = b"villein" in subprocess.check_output([program, "version"])
+        self.is_villein = is_villein(program)
         self.samples: dict[str, list[float]] = defaultdict(list)
         self.failed: set[str] = set()
 

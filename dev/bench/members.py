@@ -24,7 +24,7 @@ from mock_cluster.wire import Member
 from villein import proc, script
 from villein.agent import Agent, wait_until
 from villein.namespace import enter_network_namespace
-from villein.original import hashicorp_serf
+from villein.original import hashicorp_serf, is_villein
 
 NAME, IP, GOSSIP_PORT, HTTP_PORT = "subject", "127.0.0.1", 7900, 7980
 REPETITIONS = 5
@@ -44,7 +44,7 @@ class Benchmark:
     def __init__(self, program: str, size: int, cluster: Cluster, folder: str) -> None:
         self.members = [Member.numbered(number) for number in range(size)]
         self.cluster = cluster
-        self.is_villein = b"villein" in subprocess.check_output([program, "version"])
+        self.is_villein = is_villein(program)
         self.agent = Agent(program, folder, NAME, IP, gossip_port=GOSSIP_PORT)
         self.results: Results = {}
 

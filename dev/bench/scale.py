@@ -27,6 +27,7 @@ from phases.cluster import Cluster, now, until_all
 from villein import script
 from villein.agent import Agent
 from villein.namespace import enter_network_namespace
+from villein.original import is_villein
 
 SETTINGS = argparse.Namespace(log_level="info", profile="lan", encrypt="", addr_mode="ip")
 HANDLER = "-event-handler=query:ok=echo ok"
@@ -94,7 +95,7 @@ class Benchmark:
 
     def run(self) -> None:
         asker = self.agents[0]
-        if b"villein" not in subprocess.check_output([asker.program, "version"]):
+        if not is_villein(asker.program):
             return
         begin = now()
         command = [asker.program, "run", asker.rpc_option(), "ok"]

@@ -6,6 +6,10 @@ import subprocess
 import sys
 
 
+def is_villein(program: str) -> bool:
+    return b"villein" in subprocess.check_output([program, "version"])
+
+
 def hashicorp_serf() -> str:
     """Returns the first `serf` in the PATH that is not Villein, or exits if there is none."""
     for folder in os.get_exec_path():
