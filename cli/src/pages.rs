@@ -141,11 +141,11 @@ mod tests {
 
 These are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except
 `agent`, `completion`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent. Commands
-exit with 0 on success and 1 on an error. `health`, `run`, `why` and `xray` have further exit codes,
-listed below, and an unknown command exits with 127. As in Serf, `force-leave` exits with 0 even if
-no member has the name, and `query` even if nobody responds. On a full disk, a command that is run
-for its output fails. A running agent or watcher, `health` and the commands that change the cluster
-do not. A closed pipe ends any command with SIGPIPE.
+exit with 0 on success and 1 on an error. `health`, `run`, `watch`, `why` and `xray` have further
+exit codes, listed below, and an unknown command exits with 127. As in Serf, `force-leave` exits
+with 0 even if no member has the name, and `query` even if nobody responds. On a full disk, a
+command that is run for its output fails. A running agent or watcher, `health` and the commands that
+change the cluster do not. A closed pipe ends any command with SIGPIPE.
 
 Put flags before all other arguments, and give a boolean flag its value with an equals sign:
 `-coalesce=false`. Likely mistakes get a warning on standard error. `event`, `query`, `tags`,

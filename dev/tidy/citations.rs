@@ -12,7 +12,7 @@ use std::process::Command;
 /// Extensions of files that are searched.
 const TEXTS: [&str; 8] = ["rs", "md", "toml", "py", "patch", "sh", "js", "html"];
 /// The documents that may be cited without their folder.
-const DOCUMENTS: [&str; 2] = ["dev/serf", "docs/internals"];
+const DOCUMENTS: [&str; 2] = ["dev/serf", "docs/threat-model.md"];
 
 /// The sections of each document by its file name, and the ids of the deviations.
 struct Library {

@@ -1,4 +1,4 @@
-# Plays a sweep as an Indexed Job of Kubernetes 1.29 or later. docs/internals/sweeps.md is the manual.
+# Plays a sweep as an Indexed Job of Kubernetes 1.29 or later. README.md is the manual.
 # Set the image and SEEDS. SHARDS must equal `completions`.
 apiVersion: batch/v1
 kind: Job

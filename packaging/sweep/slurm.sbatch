@@ -1,5 +1,5 @@
 #!/bin/sh
-# Plays a sweep as a job array of Slurm. docs/internals/sweeps.md is the manual.
+# Plays a sweep as a job array of Slurm. README.md is the manual.
 #
 #     sbatch [--array=0-63] packaging/sweep/slurm.sbatch SIM SEEDS [SHARDS]
 #

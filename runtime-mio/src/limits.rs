@@ -98,7 +98,7 @@ pub const OUTPUT_END_MAX: Duration = Duration::from_secs(1);
 /// Questions allowed and records read per message. A typical response has four records.
 pub(crate) const MDNS_ENTRIES_MAX: usize = 64;
 
-// Files that are read whole. `docs/reference/file-limits.md` lists them for users.
+// Files that are read whole. The error for a larger one names its limit.
 
 /// One configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = 4 << 20;

@@ -1,4 +1,4 @@
-//! The rate limit for traffic that a forged or replayed message can cause (threat-model.md, "Limits").
+//! The rate limit for traffic that a forged or replayed message can cause (threat-model.md).
 //!
 //! An attacker can name any address as the one to answer, and can invent members there. But in a large
 //! cluster most real members are unproven too, and a budget that they all share would be used up as soon as

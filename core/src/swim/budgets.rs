@@ -1,4 +1,4 @@
-//! Rate limits for traffic to and from unproven addresses (threat-model.md, "Limits").
+//! Rate limits for traffic to and from unproven addresses (threat-model.md).
 //!
 //! An attacker can forge members and source addresses, and can replay packets even without the key.
 //! These budgets keep the attacker from aiming this node's traffic at a third party, or keeping the

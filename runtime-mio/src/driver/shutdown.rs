@@ -1,4 +1,4 @@
-//! The end of an agent (cli.md 3.6).
+//! The end of an agent (cli.md 3.5).
 //!
 //! An agent leaves, runs its last handlers, sends its last events and shuts down. Each stage has its
 //! own limit. After a signal, a [`StopLimit`] also bounds their sum, because the sender of the signal

@@ -1,5 +1,5 @@
 //! Reads a file up to a limit, so that a wrong path, such as that of a log or a device, cannot
-//! exhaust the memory. `docs/reference/file-limits.md` lists the limits.
+//! exhaust the memory. `limits.rs` has the limits.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};

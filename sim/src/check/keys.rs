@@ -4,7 +4,7 @@
 //! An operation counts the members that its asker lists as live when it starts, which is once the
 //! asker's earlier operations have ended. Two opposed changes that overlap promise nothing, because
 //! members can get them in either order. Nor can a member tell the age of a change, so an earlier
-//! one that was held up on its way can still undo a later one (docs/reference/keys.md).
+//! one that was held up on its way can still undo a later one (docs/operators/key-rotation.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

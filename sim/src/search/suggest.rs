@@ -3,6 +3,11 @@
 //! Timing depends on the seed, so the views of many seeds are logged. The steps divide these logs
 //! into *phases*. A phase has settled if all seeds end it with the same views, and reach them with a
 //! margin. If they don't, they run again without the later steps, to see how long that takes.
+//!
+//! A deadline allows 1.5 times as long after its step as the slowest seed needs, rounded up. If a member
+//! becomes alive, the deadline allows at least ten probe intervals. A rare seed can still be slower. If a
+//! deadline would fall after the next step or the end of the run, the expectation is omitted, and the user
+//! is told how long the scenario has to wait. Invariants and existing expectations are not checked.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -4,20 +4,8 @@ use super::incident::sim;
 use super::shipped;
 
 #[test]
-fn partition() -> Result<(), villein_sim::SnapshotError> {
-    insta::assert_snapshot!(villein_sim::snapshot("../scenarios/partition.toml")?, @"
-    at 0s: 5 nodes, already joined
-    at 10s: cut a,b | c,d,e
-        a,b: c,d,e failed
-        c,d,e: a,b failed
-    at 90s: heal all
-        a,b: c,d,e joined
-        c,d,e: a,b joined
-    at 200s: final views
-        a,b,c,d,e: a,b,c,d,e alive
-    ok: no expectation or invariant failed
-    ");
-    Ok(())
+fn partition() {
+    insta::assert_snapshot!(villein_sim::snapshot("../scenarios/partition.toml").unwrap());
 }
 
 #[test]
@@ -45,14 +33,19 @@ fn blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str>
 }
 
 #[test]
-fn the_readme_shows_the_tests_above() {
+fn the_rust_blocks_of_the_readme_are_tests() {
     let page = std::fs::read_to_string(shipped().join("..").join("README.md")).unwrap();
     let compact = |code: &str| String::from_iter(code.split_whitespace());
     let here = compact(include_str!("manual.rs")).replace("../scenarios/", "tests/");
+    let doctests = compact(&include_str!("../../../runtime-mio/src/lib.rs").replace("//!", ""));
     let shown = Vec::from_iter(blocks(&page, "rust"));
-    assert_eq!(shown.len(), 2);
+    assert_eq!(shown.len(), 3);
     for code in shown {
-        assert!(here.contains(&compact(code)), "{code}");
+        let wanted = compact(code);
+        assert!(
+            here.contains(&wanted) || doctests.contains(&wanted),
+            "{code}"
+        );
     }
 }
 
@@ -111,7 +104,7 @@ fn check_outputs(page: &str, file: Option<&str>) {
 
 #[test]
 fn the_readme_has_real_output() {
-    check_outputs("README.md", None);
+    check_outputs("README.md", Some("tests/partition.toml"));
 }
 
 #[test]
@@ -150,7 +143,7 @@ fn help_is_wrapped_and_completions_have_the_flags() {
 }
 
 #[test]
-fn the_snapshot_that_the_readme_checks_is_current() {
+fn the_snapshot_beside_the_shipped_partition_is_current() {
     let stored = std::fs::read_to_string(shipped().join("partition.snap")).unwrap();
     assert_eq!(
         villein_sim::snapshot(shipped().join("partition.toml")).unwrap(),

@@ -29,8 +29,7 @@ const SIZES: &str = "
 
 A member that does not answer is suspected first. If its host does not refuse connections, as after
 a loss of power, it is reported when the suspicion ends. The suspicion is shortest if several other
-members get no answer either. [Reliability](docs/reliability.md) has typical times, and
-[Failure detection](docs/internals/failure-detection.md) the formulas.
+members get no answer either. [Reliability](docs/reliability.md) has typical times.
 
 | | Members | lan | wan | local |
 |---|---|---|---|---|

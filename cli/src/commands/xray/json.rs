@@ -1,4 +1,4 @@
-//! The picture as JSON. docs/reference/serf-xray.md describes the keys.
+//! The picture as JSON. docs/operators/xray.md describes the keys.
 //!
 //! All views together would grow with the square of the cluster. So the document has the most
 //! frequent belief about each member, and for each observer only where it differs.

@@ -1,5 +1,5 @@
 //! The `serf xray` command: asks each member of any memberlist cluster for its member list, without
-//! joining. It uses only the core's wire formats, and no node. docs/reference/serf-xray.md lists the
+//! joining. It uses only the core's wire formats, and no node. docs/operators/xray.md lists the
 //! rules that keep this harmless.
 //!
 //! One *scan* asks all members. Their answers come from different moments, so a disagreement is a

@@ -2,7 +2,7 @@
 //!
 //! The failure detector shows that a member doesn't answer, but not why. Telling a firewall from a
 //! small MTU or a stalled process takes measurements from many hosts. Serf and memberlist have no
-//! equivalent. docs/internals/why.md describes the method and its accuracy.
+//! equivalent. dev/bench/README.md describes how its accuracy is measured.
 //!
 //! The asker runs an [`Inquiry`], which sends a [`Call`] to a [`panel`] of members. Each of them,
 //! including the asker, runs an [`Exam`] with one [`gauge`] per link, and answers with a

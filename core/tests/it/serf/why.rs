@@ -1,4 +1,4 @@
-//! The causes of faults (docs/internals/why.md). `sim experiment why` covers the kinds of faults.
+//! The causes of faults (docs/operators/troubleshooting.md). `sim experiment why` covers the kinds of faults.
 
 use std::assert_matches;
 

@@ -1,4 +1,4 @@
-//! Members that a node reaches only through others (docs/internals/failure-detection.md).
+//! Members that a node reaches only through others (`swim/relays.rs`).
 
 use std::assert_matches;
 

@@ -314,8 +314,8 @@ pub(super) fn check_interfaces(set: &Settings, exists: fn(&str) -> bool) -> Resu
             ));
         }
     }
-    // Upstream checks this only if an interface is configured. Otherwise it fails later, when
-    // it opens its sockets.
+    // Upstream checks this only if an interface is configured. Otherwise it starts, and still answers
+    // in both versions. Here the flags also stop the answers, so discovery would do nothing (U-159).
     if !set.discover.is_empty() && set.mdns_disable_ipv4 && set.mdns_disable_ipv6 {
         return Err(
             "Invalid mDNS configuration: both IPv4 and IPv6 are disabled"

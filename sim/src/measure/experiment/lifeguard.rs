@@ -2,6 +2,44 @@
 //! 15 s, then an *anomaly* blocks some members for a while. An *interval run* repeats the anomaly
 //! and counts false reports. A *threshold run* has only one, and measures how soon the blocked
 //! members are reported.
+//!
+//! # Setup
+//!
+//! - The cluster has 128 joined nodes with the profile `lan`. Links have a delay of 80 to 140 µs.
+//!   Messages are in memberlist's encoding, uncompressed.
+//! - After 15 s without faults, an anomaly blocks C members for a duration D.
+//! - A *threshold* run has one anomaly and measures the times. It ends when all members list each other
+//!   as alive again, or at 120 s.
+//! - An *interval* run repeats the anomaly with pauses of I until 120 s have passed. It counts false
+//!   positives and packets.
+//! - C, D and I have the paper's values. They and the repetition determine the seed, so all rows have
+//!   the same anomalies.
+//!
+//! | `--rows` | Configuration |
+//! |---|---|
+//! | SWIM | No extension, and a fixed suspicion timeout |
+//! | LHA-Probe, LHA-Suspicion, Buddy System | One extension each |
+//! | Lifeguard | All three extensions as in the original implementation, with K = 3, α = 5 and β = 6 |
+//! | Lifeguard 2,2 to Lifeguard 5,4 | The same with other α and β |
+//! | Villein | Lifeguard without late nacks, hearsay confirmations and lost accusations, and with Villein's own rules |
+//!
+//! | `--model` | A blocked member |
+//! |---|---|
+//! | `actor-gate` (default, the paper's) | Reads nothing. Each activity, such as probes or gossip, waits at its next packet. Timers continue |
+//! | `process-freeze` | Stops completely, including its timers |
+//! | `io-gate` | Continues, while its packets are held back in both directions |
+//!
+//! When the anomaly ends, the member sends the waiting packets. It reads its backlog of at most 2 MiB
+//! at 30 µs per packet.
+//!
+//! # Limits
+//!
+//! - `--model` affects the results more than any other option (protocol.md 4.7).
+//! - In the paper, LHA-Probe alone reduces false positives by 32 %, and the Buddy System alone by 6 %.
+//!   The simulation reproduces neither.
+//! - With α = 2, more false positives remain than in the paper.
+//! - The full experiment can exceed the tolerance for false positives at healthy members. Such reports
+//!   are rare, and one wrong verdict that spreads to many members can make up most of their sum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

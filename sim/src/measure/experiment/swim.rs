@@ -7,6 +7,18 @@
 //! Three things differ from the paper. Pings and helpers have a timeout within the period. The
 //! response to a ping-req may arrive until the end of the period. Members join by memberlist's
 //! push/pull over a stream.
+//!
+//! # Reading the results
+//!
+//! - Members exchange their full state once a minute. Updates are sent 6 ceil(log10(N + 1)) times.
+//!   Machines are never slow.
+//! - Detection is measured at the member whose suspicion ends first, and the suspicion timeout is
+//!   subtracted. It takes two periods on average: one until a member pings the crashed one, and one until
+//!   that probe ends. The paper's analysis gives 1.58, because it assumes synchronous rounds.
+//! - Members that suspect the crashed member themselves report it without an update from others. So the
+//!   median report comes sooner than by gossip alone.
+//! - The group sizes cannot be compared. A join uses a stream, so loss only delays it. The last member
+//!   joins 15 s before the end, and a suspicion lasts longer than that.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -6,6 +6,9 @@
 //! the cluster must converge. Without an attacker, no node may exceed a limit (`drops.rs`).
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
+//!
+//! The remainder of the seed chooses the kind ([`scenario`]), so a shard runs only one kind. For example,
+//! `sim sweep --shard 21/32` runs key rotations.
 
 use std::collections::BTreeSet;
 
