@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures Villein and prints tables for dev/bench/README.md, beside the figures of other implementations.
+"""Measures Villein and prints tables (dev/bench/README.md has the method), beside the figures of other implementations.
 
     dev/bench/report.py core                     instructions (valgrind), time and allocations (divan) of the core
     dev/bench/report.py simulator                sim speed and sim sweep

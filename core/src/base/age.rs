@@ -10,6 +10,12 @@
 //! - Doubt only widens the bounds. They narrow only if another copy of the event has better ones.
 //! - An upper bound travels only in the answer to a request, because the asker can time that. A datagram, or a
 //!   stream that the peer has opened, may have been held up or replayed. It gives only a lower bound.
+//!
+//! # Limitation
+//!
+//! The clock of a paused virtual machine may not count the pause. Its events then look younger than they
+//! are, so a new agent can handle one from before its start. If its own agent is new, that can skip the
+//! events that were sent during the pause.
 
 use core::time::Duration;
 

@@ -13,7 +13,7 @@ use crate::base::go::quoted::GoQuoted;
 const INVALID_REST: &str = "...:...";
 
 /// A join target in the operator's notation: `[name/]host[:port]`. The host `dnssrv+NAME` stands for
-/// the SRV records of a name, which the driver resolves.
+/// the SRV records of a name, which the driver resolves. `dnssrvnoa+NAME` means the same.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JoinTarget(Box<[u8]>);
 

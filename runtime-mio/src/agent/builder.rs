@@ -124,7 +124,8 @@ impl Builder {
 
     /// Sets the address for the traffic with other members, with a port if that is not 7946. Port 0
     /// takes a free one, which [`Agent::addr`] returns. UDP and TCP are used. Without this setting,
-    /// the agent listens on all addresses of the host, and advertises a private one.
+    /// the agent listens on all addresses of the host, and advertises a private one. Unlike `serf agent`,
+    /// it keeps that address if the host gets another, and only logs that a restart would choose the new one.
     pub fn bind(mut self, addr: impl fmt::Display) -> Self {
         self.bind = addr.to_string();
         self

@@ -1,6 +1,11 @@
 //! The `serf xray` command: asks each member of any memberlist cluster for its member list, without
-//! joining. It uses only the core's wire formats, and no node. docs/operators/xray.md lists the
-//! rules that keep this harmless.
+//! joining. It uses only the core's wire formats, and no node. These rules keep it harmless:
+//!
+//! - It sends no state, and contacts only the addresses that the user passes and those that members list.
+//! - It asks one member first, and stops there if the key or label is wrong.
+//! - It pings a member first, and asks for no list if the member doesn't answer or predates mid-2015.
+//! - Only `-links` sends UDP packets, at a rate of one per second to each member.
+//! - Events, Alertmanager's silences and encryption keys are printed only as counts and fingerprints.
 //!
 //! One *scan* asks all members. Their answers come from different moments, so a disagreement is a
 //! *finding* only if a second scan shows it too.

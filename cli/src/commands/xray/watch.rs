@@ -2,6 +2,10 @@
 //!
 //! Each scan confirms the findings of the one before, so no second scan is needed. The text has the
 //! first scan in full, and then only lines about changes. JSON has one whole object for each scan.
+//!
+//! Each of those lines starts with the time in UTC. `over` means that an earlier finding no longer applies,
+//! and `forgotten` that no member lists the named member any more. The file of `-report` is replaced by a
+//! rename, so that a reader never sees half of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

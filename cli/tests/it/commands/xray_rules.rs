@@ -1,4 +1,4 @@
-//! The rules that keep `serf xray` harmless (docs/operators/xray.md), and its findings in
+//! The rules that keep `serf xray` harmless (`commands/xray/mod.rs`), and its findings in
 //! beliefs that real agents hold only for moments.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

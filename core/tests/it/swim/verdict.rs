@@ -69,7 +69,7 @@ fn death_of_a_suspect(answers_after: Duration) -> Option<Duration> {
 fn a_suspect_is_asked_before_its_suspicion_ends_and_that_takes_no_time() {
     let death = death_of_a_suspect(60 * SECOND).expect("a silent member dies");
     // n2 and this node suspect n1, which is one confirmation. For 4 members the formula in
-    // The formula in protocol.md 1.6 gives 11.4 s.
+    // protocol.md 1.6 gives 11.4 s.
     assert!((11 * SECOND..12 * SECOND).contains(&death), "{death:?}");
     assert_eq!(
         death_of_a_suspect(death - 600 * MILLISECOND),

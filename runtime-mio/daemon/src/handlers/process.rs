@@ -8,6 +8,8 @@
 //! 3. The process has exited, but processes that it has started may still write to its output.
 //! 4. All pipes are closed, or [`LATE_OUTPUT_MAX`] has passed. The script is now [`Ended`], and
 //!    `left_open.rs` takes over any pipe that is still open.
+//!
+//! Ctrl-C in the agent's terminal also reaches a script that has no timeout.
 
 use std::io;
 use std::process::{Command, ExitStatus};

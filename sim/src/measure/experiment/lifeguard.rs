@@ -7,11 +7,9 @@
 //!
 //! - The cluster has 128 joined nodes with the profile `lan`. Links have a delay of 80 to 140 µs.
 //!   Messages are in memberlist's encoding, uncompressed.
-//! - After 15 s without faults, an anomaly blocks C members for a duration D.
-//! - A *threshold* run has one anomaly and measures the times. It ends when all members list each other
-//!   as alive again, or at 120 s.
-//! - An *interval* run repeats the anomaly with pauses of I until 120 s have passed. It counts false
-//!   positives and packets.
+//! - An anomaly blocks C members for a duration D.
+//! - A threshold run ends when all members list each other as alive again, or at 120 s.
+//! - An interval run has pauses of I between its anomalies, and ends at 120 s.
 //! - C, D and I have the paper's values. They and the repetition determine the seed, so all rows have
 //!   the same anomalies.
 //!

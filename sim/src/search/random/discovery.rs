@@ -28,7 +28,7 @@ const JOINS: u64 = 2_000;
 const DEAD_DIAL: u64 = 4_100;
 
 /// Time after which no agent contacts an address that its name has dropped
-/// (docs/operators/autoscaling.md). Most of it is the timeout of a dial that has begun before.
+/// (`serf/contacts/mod.rs` in the core). Most of it is the timeout of a dial that has begun before.
 const STRANGER_WINDOW: u64 = 11_000;
 
 /// Time for news to reach every member, even if only push/pulls can carry it.

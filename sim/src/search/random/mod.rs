@@ -7,8 +7,8 @@
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 //!
-//! The remainder of the seed chooses the kind ([`scenario`]), so a shard runs only one kind. For example,
-//! `sim sweep --shard 21/32` runs key rotations.
+//! The remainder of the seed chooses the kind (`ordinary_scenario`), so a suitable shard runs only one kind.
+//! For example, `sim sweep --shard 21/32` runs key rotations.
 
 use std::collections::BTreeSet;
 

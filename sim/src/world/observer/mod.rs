@@ -15,6 +15,9 @@
 //! This file has processes, inputs and outputs. `events.rs` has what nodes tell their operators,
 //! `inspection.rs` the scans of their state, `operations.rs` keys and query filters, and `narration.rs`
 //! the records for reports.
+//!
+//! Scans take long. So in a cluster of n nodes above `SMALL_CLUSTER_MAX`, a node is scanned only after
+//! every 4n-th input, and only an evenly spaced sample of `WATCHED_NODES_MAX` nodes is checked.
 
 mod events;
 mod inspection;
