@@ -144,8 +144,14 @@ def run(agent, call, error, when, totals):
 def request_changes(agent, reason, totals):
     """Requests all changes. Returns the tags and keyrings that the files may hold: the last acknowledged one and those refused since."""
     tags, rings = [{"role": "web"}], [[KEYS[0]]]
+    in_use = KEYS[0]
     for command, body in changes(1):
+        # A switch that cannot be saved has no effect, and the key that is still in use cannot be removed.
+        if command == "remove-key" and body["Key"] == in_use:
+            continue
         refused = agent.change(command, body)
+        if command == "use-key" and not refused:
+            in_use = body["Key"]
         if command == "tags":
             new = {name: value for name, value in {**tags[0], **body["Tags"]}.items() if name not in body["DeleteTags"]}
             tags = tags + [new] if refused else [new]

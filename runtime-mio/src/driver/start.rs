@@ -57,8 +57,9 @@ impl<P: Parts> Driver<P> {
         let (poll, waker) = open_poll().map_err(StartError::System)?;
         logger.set_waker(Arc::clone(&waker));
         let public_keyring = options.files.keyring.clone().filter(KeptFile::is_public);
-        let (files, snapshot) =
-            Files::open(options.files.clone(), Arc::clone(&waker)).map_err(StartError::Snapshot)?;
+        let (keys, tags) = (&options.config.keys, &options.config.tags);
+        let (files, snapshot) = Files::open(options.files.clone(), keys, tags, Arc::clone(&waker))
+            .map_err(StartError::Snapshot)?;
         let gossip = Gossip::open(options.bind).map_err(StartError::from)?;
         let hints = hints(&options);
         let chosen = set_advertised(&mut options, gossip.port, &hints)?;

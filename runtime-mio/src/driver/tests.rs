@@ -86,7 +86,9 @@ impl Driver<Stuck> {
             snapshot: Some(snapshot.to_owned()),
             ..FileOptions::default()
         };
-        self.files = Files::open(options, self.waker()).expect("opens").0;
+        self.files = Files::open(options, &[], &villein_core::Tags::new(), self.waker())
+            .expect("opens")
+            .0;
         let disk = self.files.hang();
         let record = Persist::Snapshot {
             lines: b"a\n".as_slice().into(),

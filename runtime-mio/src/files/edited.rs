@@ -23,11 +23,11 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use villein_core::PersistError;
+use villein_core::{Key, PersistError, Tags};
 
 use super::durable::{PRIVATE, RealDisk, replace, written_file};
 use super::writer::Purpose;
-use super::{FileOptions, Normalize};
+use super::{FileOptions, KeptFile, Normalize};
 use crate::limits::{SHARED_FILE_WAIT_MAX, SMALL_FILE_BYTES_MAX};
 use crate::os::bounded;
 use crate::os::errors::os_error;
@@ -41,34 +41,37 @@ pub(super) struct EditGuard {
 
 struct Watched {
     normalize: Normalize,
-    /// The hash of the expected content. `None` if the file could not be read.
-    expected: Option<u64>,
+    /// The hashes of the contents that are no edit. There are two if a write has failed with an unknown result.
+    expected: Vec<u64>,
 }
 
 impl Watched {
-    fn hash(&self, hasher: &RandomState, content: &[u8]) -> u64 {
-        hasher.hash_one((self.normalize)(content).as_deref().unwrap_or(content))
+    fn new<T: ?Sized>(hasher: &RandomState, file: &KeptFile<T>, initial: &T) -> Self {
+        let mut watched = Self {
+            normalize: file.normalize,
+            expected: Vec::new(),
+        };
+        if let Ok(content) = (file.encode)(initial) {
+            watched.expected = vec![watched.hash(hasher, &content)];
+        }
+        watched
     }
 
-    fn expect_current(&mut self, hasher: &RandomState, path: &Path) {
-        self.expected = read(path).ok().map(|it| self.hash(hasher, &it));
+    fn hash(&self, hasher: &RandomState, content: &[u8]) -> u64 {
+        hasher.hash_one((self.normalize)(content).as_deref().unwrap_or(content))
     }
 }
 
 impl EditGuard {
-    /// Reads the files as they are at the start.
-    pub(super) fn new(options: &FileOptions) -> Self {
+    /// Expects the keys and tags that the agent starts with. The files may have been edited since those were read.
+    pub(super) fn new(options: &FileOptions, keys: &[Key], tags: &Tags) -> Self {
         let hasher = RandomState::new();
-        let keyring = options.keyring.iter().map(|it| (&it.path, it.normalize));
-        let tags = options.tags.iter().map(|it| (&it.path, it.normalize));
         let mut files = BTreeMap::new();
-        for (path, normalize) in keyring.chain(tags) {
-            let mut file = Watched {
-                normalize,
-                expected: None,
-            };
-            file.expect_current(&hasher, path);
-            files.insert(path.clone(), file);
+        if let Some(file) = &options.keyring {
+            files.insert(file.path.clone(), Watched::new(&hasher, file, keys));
+        }
+        if let Some(file) = &options.tags {
+            files.insert(file.path.clone(), Watched::new(&hasher, file, tags));
         }
         Self { hasher, files }
     }
@@ -90,7 +93,7 @@ impl EditGuard {
             .map_err(|error| purpose.error(format_args!("open {shown}: {}", os_error(&error))))?;
         let (found_hash, new_hash) = (file.hash(hasher, &found), file.hash(hasher, new));
         // Agents that share a file all write the same content.
-        if !found.is_empty() && found_hash != new_hash && file.expected != Some(found_hash) {
+        if !found.is_empty() && found_hash != new_hash && !file.expected.contains(&found_hash) {
             let copy = save_copy(path, &found).map_err(|error| {
                 purpose.error(format_args!(
                     "{shown} has been edited, and no copy of it can be saved: {error}. Restart the agent to apply the edit"
@@ -103,11 +106,15 @@ impl EditGuard {
             ));
         }
         let result = write();
-        match result {
-            Ok(()) => file.expected = Some(new_hash),
-            // The file may have the old content, the new one, or a part of that.
-            Err(_) => file.expect_current(hasher, path),
-        }
+        file.expected = match result {
+            Ok(()) => vec![new_hash],
+            // The file may have the old content, the new one, or a part of that. Whatever has stopped the
+            // write, such as a lack of descriptors, can also stop this read.
+            Err(_) => match read(path) {
+                Ok(current) => vec![file.hash(hasher, &current)],
+                Err(_) => vec![found_hash, new_hash],
+            },
+        };
         result
     }
 }

@@ -137,12 +137,14 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Reads the snapshot and opens it for appending.
+    /// Reads the snapshot and opens it for appending. `keys` and `tags` are those that the agent starts with.
     ///
     /// # Errors
     /// Returns upstream's error message, with the path, if the snapshot cannot be read or written.
     pub(crate) fn open(
         options: FileOptions,
+        keys: &[Key],
+        tags: &Tags,
         waker: Arc<Waker>,
     ) -> Result<(Self, Option<Content>), SnapshotError> {
         let found = match &options.snapshot {
@@ -156,7 +158,7 @@ impl Files {
             None => None,
         };
         let writer = Writer::open(RealDisk, options.snapshot.as_deref()).map_err(SnapshotError)?;
-        let guard = EditGuard::new(&options);
+        let guard = EditGuard::new(&options, keys, tags);
         let files = Self {
             options,
             store: Arc::new(Mutex::new(Store { writer, guard })),

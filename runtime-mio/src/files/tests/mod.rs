@@ -5,6 +5,7 @@ mod crashes;
 #[cfg(unix)]
 mod disk_errors;
 
+use super::writer::Purpose;
 use super::*;
 use crate::limits::{RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
 use mio::{Events, Poll, Token};
@@ -32,10 +33,13 @@ struct Loop {
     files: Files,
 }
 
+/// The agent starts with the tag `start`.
 fn open(options: FileOptions) -> Result<(Loop, Option<Content>), String> {
     let poll = Poll::new().expect("a poll");
     let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
-    let (files, found) = Files::open(options, waker).map_err(|error| error.to_string())?;
+    let tags = Tags::from([("start".into(), Vec::new())]);
+    let (files, found) =
+        Files::open(options, &[], &tags, waker).map_err(|error| error.to_string())?;
     Ok((Loop { poll, files }, found))
 }
 
@@ -139,6 +143,37 @@ fn each_edit_is_copied_once_before_it_is_overwritten() {
     assert_eq!(contents, ["three", "edit", "other edit"]);
     assert_eq!((files(), one.files.warnings.len()), (3, 3));
     assert!(one.files.warnings[2].ends_with("tags.edited-1"));
+}
+
+#[test]
+fn an_edit_during_the_start_is_copied() {
+    let folder = villein_testing::Folder::new();
+    let path = folder.write("tags", "edit");
+    let mut one = open(tags_file(Path::new(&path))).expect("opens").0;
+    write_tag(&mut one, "one").expect("written");
+    assert_eq!(folder.read("tags.edited-1"), "edit");
+}
+
+#[test]
+fn a_failed_write_is_no_edit_even_if_the_file_was_then_unreadable() {
+    for left_behind in ["start", "refused"] {
+        let folder = villein_testing::Folder::new();
+        let path = folder.write("tags", "start");
+        let path = Path::new(&path);
+        let tags = Tags::from([("start".into(), Vec::new())]);
+        let mut guard = EditGuard::new(&tags_file(path), &[], &tags);
+        let mut warnings = Vec::new();
+        let fail = || {
+            folder.write("tags", &"x".repeat(SMALL_FILE_BYTES_MAX + 1));
+            Err(PersistError("no descriptor".into()))
+        };
+        let refused = guard.overwrite((Purpose::Tags, path, b"refused"), &mut warnings, fail);
+        assert!(refused.is_err());
+
+        folder.write("tags", left_behind);
+        let next = guard.overwrite((Purpose::Tags, path, b"next"), &mut warnings, || Ok(()));
+        assert_eq!((next, warnings), (Ok(()), Vec::new()));
+    }
 }
 
 #[test]
