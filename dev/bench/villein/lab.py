@@ -55,12 +55,12 @@ class Lab:
     def serf(self, command, *words):
         return subprocess.run([*self.prefix(1), self.arguments.serf, command, self.agents[1].rpc_option(), *words], text=True, capture_output=True)
 
-    def start(self, number, *options):
+    def start(self, number, *options, key=KEYS[0]):
         """Starts the agent of a host, or replaces it. `options` override the usual ones."""
         if number in self.agents:
             self.agents[number].kill()
         program = self.arguments.original if self.arguments.original and number in self.originals else self.arguments.serf
-        self.agents[number] = Agent(program, self.folder, f"h{number}", ip(number), f"-encrypt={KEYS[0]}", "-retry-interval=5s")
+        self.agents[number] = Agent(program, self.folder, f"h{number}", ip(number), f"-encrypt={key}", "-retry-interval=5s")
         self.agents[number].start(*options, joins=[self.agents[1]], prefix=self.prefix(number))
 
     def drop(self, number, match):
