@@ -59,8 +59,7 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>, silence: &Silence) {
     }
     // A node that is cut off lists the others as live for a long time, but its gossip reaches none.
     if has_backlog && !silence.is_silent(now, swim) {
-        let interval = ctx.gossip_interval();
-        ctx.queues.queries.on_backlog(interval);
+        ctx.queues.queries.on_backlog(swim.gossip_interval);
     }
     ctx.measure(Measurement::GossipRound);
     ctx.arm_gossip();

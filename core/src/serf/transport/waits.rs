@@ -3,8 +3,9 @@
 //! Each command gets exactly one reply. It is sent when the broadcast ends or when the command
 //! times out, whichever comes first.
 //!
-//! A broadcast ends after a number of transmissions, which takes two to six gossip rounds. While a command waits,
-//! the rounds follow each other [`limits::GOSSIP_HURRY`] times as fast. They send the same packets, only sooner.
+//! A broadcast ends after a number of transmissions, which takes two to six gossip rounds. Faster rounds would
+//! answer sooner, but a short outage could then swallow all transmissions, and the other members would have had
+//! no time to pass the change on.
 
 use alloc::collections::BTreeMap;
 
@@ -57,10 +58,6 @@ impl Waits {
             Timer::BroadcastWait(number),
             ctx.config.serf.broadcast_timeout,
         );
-        // A host that turns direct sends off has a narrow uplink.
-        ctx.queues.is_awaited = ctx.config.delivery.direct_send;
-        ctx.timers.disarm(Timer::Gossip);
-        ctx.arm_gossip();
         Some(number)
     }
 
@@ -81,7 +78,6 @@ impl Waits {
     fn remove(&mut self, ctx: &mut Ctx<'_>, number: u64) -> Option<Wait> {
         let wait = self.commands.remove(&number)?;
         ctx.timers.disarm(Timer::BroadcastWait(number));
-        ctx.queues.is_awaited &= !self.commands.is_empty();
         Some(wait)
     }
 }

@@ -10,7 +10,6 @@
 //!   deferred until its member is proven, even if the distrust ends earlier.
 
 use alloc::boxed::Box;
-use core::time::Duration;
 
 use super::Ctx;
 use crate::api::log::Log;
@@ -246,20 +245,6 @@ impl Ctx<'_> {
         }
     }
 
-    /// Returns the current time between two gossip rounds.
-    pub(crate) fn gossip_interval(&self) -> Duration {
-        let rounds = if self.queues.is_awaited {
-            limits::GOSSIP_HURRY
-        } else {
-            1
-        };
-        self.config
-            .swim
-            .gossip_interval
-            .checked_div(rounds)
-            .unwrap_or_default()
-    }
-
     /// Arms the next gossip round if there is something to send and a member to send it to.
     pub(crate) fn arm_gossip(&mut self) {
         // Dead members receive gossip too, so that a false verdict can be refuted.
@@ -270,7 +255,7 @@ impl Ctx<'_> {
             // drew at its start (U-09).
             let next = self
                 .now
-                .next_on_grid(self.queues.gossip_phase, self.gossip_interval());
+                .next_on_grid(self.queues.gossip_phase, self.config.swim.gossip_interval);
             self.arm_if_idle(Timer::Gossip, next);
         }
     }
