@@ -59,7 +59,7 @@ fn handlers_run_in_the_order_of_arrival_as_in_hashicorps_agent() {
 }
 
 #[test]
-fn a_leave_goes_first_and_user_events_wait_for_the_next_agent_if_it_catches_up() {
+fn a_leave_goes_first_and_the_waiting_user_events_follow() {
     side_by_side([true, false], |rejoins| {
         let (net, folder) = (net!(), Folder::new());
         let ops = Agent::start(net, 11, "ops", &[]);
@@ -70,19 +70,13 @@ fn a_leave_goes_first_and_user_events_wait_for_the_next_agent_if_it_catches_up()
             format!("-join={}", ops.ip),
             format!("-rejoin={rejoins}"),
         ];
-        let start = || Agent::start(net, 12, "web", &flags.each_ref().map(String::as_str));
-        let web = start();
+        let web = Agent::start(net, 12, "web", &flags.each_ref().map(String::as_str));
         send(&web, "block", "");
         send(&web, "job", "1");
         web.process.signal(Signal::INT);
         wait_for_info(&web, "events_waiting = 2");
         unblock(&folder);
         web.process.end();
-        let all = "member-leave web\nuser 1\n";
-        if rejoins {
-            assert_eq!(folder.read("seen"), "member-leave web\n");
-            seen_until(&start(), &folder, "user 1");
-        }
-        assert_eq!(folder.read("seen"), all);
+        assert_eq!(folder.read("seen"), "member-leave web\nuser 1\n");
     });
 }

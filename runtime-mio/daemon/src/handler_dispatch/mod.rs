@@ -118,9 +118,6 @@ impl Dispatcher {
             return;
         }
         self.stop_retries_if_ending(context);
-        if self.catches_up && context.has_requested_leave() {
-            self.handlers.hold_user_events();
-        }
         self.handlers
             .set_run_concurrency(NonZeroUsize::new(settings.run_concurrency));
         while let Some(next) = self.handlers.next_script(
