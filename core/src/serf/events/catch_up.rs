@@ -162,21 +162,22 @@ impl CatchUp {
         }
     }
 
-    /// Triggers rounds if a member that has returned may have missed one of the logged events.
+    /// Triggers rounds if a member that has returned may have missed one of the logged events, or may
+    /// have new ones below this node's mark.
     pub(super) fn on_return(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, absence: Absence) {
-        let Some(event_at) = self.last_new_event_at else {
-            return;
-        };
-        let may_have_missed = match absence {
-            Absence::Failed => true,
+        let may_differ = match absence {
+            // Only this node's own summaries ask for the events below its mark. The rounds of the others
+            // may never pick it.
+            Absence::Failed => self.last_new_event_at.is_some() || log.doubts(ctx).is_some(),
             // A suspect can only have missed recent events, because after a longer absence it would
             // have been declared dead.
             Absence::Suspected => {
                 let (_, longest) = ctx.config.swim.suspicion_times(ctx.cluster_size());
-                ctx.now.since(event_at) <= longest.saturating_mul(2)
+                let is_recent = |at| ctx.now.since(at) <= longest.saturating_mul(2);
+                self.last_new_event_at.is_some_and(is_recent)
             }
         };
-        if may_have_missed {
+        if may_differ {
             self.mention_candidates(ctx);
             self.trigger(ctx, log);
         }
