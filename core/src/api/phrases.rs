@@ -196,6 +196,24 @@ impl fmt::Display for NotAlive {
     }
 }
 
+/// The reason of the `unreachable` result of a member that has left before its turn, and no longer
+/// matches the run when it is back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OtherTags;
+
+impl OtherTags {
+    /// Returns `true` if `result` gives this reason.
+    pub fn is_reason_of(self, result: &RunResult) -> bool {
+        result.reason == self.to_string()
+    }
+}
+
+impl fmt::Display for OtherTags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it has returned with other tags")
+    }
+}
+
 /// The answer to a key query from a member without a keyring (serf/internal_query.go).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoKeyring {

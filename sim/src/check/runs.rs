@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::internal::phrases::NotAlive;
+use villein_core::internal::phrases::{NotAlive, OtherTags};
 use villein_core::run::{Run, RunId, RunResult, RunStatus};
 use villein_core::{Name, Time};
 
@@ -209,8 +209,8 @@ impl RunRules {
             history.pausing.push(now + history.pause);
         }
         let has_left = !history.awaits_restart && NotAlive::Left.is_reason_of(result);
-        let was_absent =
-            status == RunStatus::Unreachable && (history.began == Some(now) || has_left);
+        let was_absent = status == RunStatus::Unreachable
+            && (history.began == Some(now) || has_left || OtherTags.is_reason_of(result));
         // A member that was gone before its turn does not count towards the error limit.
         if status != RunStatus::Ok && !was_absent {
             history.errors_left = history.errors_left.and_then(|left| left.checked_sub(1));

@@ -81,6 +81,7 @@ impl Rollout {
         format!(
             "snapshot = {snapshot}\nretry_join = {{ targets = [\"n1\"], interval = \"1s\" }}\n\
             answers = {{ deploy = {{ {handler} }}, reboot = {{ {handler}, restart = \"1ms..8s\" }} }}\n\
+            \n[[node]]\nname = \"*\"\ntags = {{ role = \"web\" }}\n\
             \n[link]\ndelay = {delay:?}\nloss = \"{loss}%\"\nduplicate = \"5%\"\n"
         )
     }
@@ -97,7 +98,7 @@ impl Rollout {
         let pause = self.draw.one_of(&["0s", "0s", "3s"]);
         let keys = format!(
             "name = {name:?}, exclude = [\"n1\"], batch = {batch}, max_errors = {max_errors}, \
-            timeout = \"20s\", pause = {pause:?}{wait}"
+            tags = {{ role = \"web\" }}, timeout = \"20s\", pause = {pause:?}{wait}"
         );
         self.writer.with(at, "run", ["n1"], &keys);
     }
@@ -122,6 +123,11 @@ impl Rollout {
                 self.writer.on(at, "restart", nodes);
             } else {
                 return;
+            }
+            // A restart is when a host gets another role.
+            if self.draw.chance(20) {
+                self.writer
+                    .with(at, "tags", nodes, "set = { role = \"db\" }");
             }
             let up = self.draw.one_of(&[2_000, 15_000]);
             at += 1 + self.draw.below(up);
