@@ -5,6 +5,9 @@
 //! at all. So an age is a pair of bounds. The lower one can prove that an event is old, and only the upper
 //! one can prove that it is new.
 //!
+//! Most events have no upper bound, and their lower one serves as an estimate. The *slack* says by how much
+//! that may be too low for known reasons, such as the pause of a holder. It proves nothing.
+//!
 //! # Invariants
 //!
 //! - Doubt only widens the bounds. They narrow only if another copy of the event has better ones.
@@ -23,13 +26,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::time::Time;
 
-/// The value of `max_millis` if there is no upper bound. Sums saturate to it after 49 days.
-const UNBOUNDED: u32 = u32::MAX;
+/// Every age may be this much too low, because of delays on the way that nobody has measured.
+pub(crate) const SLACK_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Age {
     min_millis: u32,
-    max_millis: u32,
+    slack_millis: u32,
+    /// Set if the slack covers every delay, so that it ends at the upper bound.
+    is_bounded: bool,
 }
 
 /// An event's age at some moment.
@@ -39,39 +44,49 @@ pub(crate) struct Dated {
     pub(crate) at: Time,
 }
 
+/// Times saturate after 49 days.
 fn millis(time: Duration) -> u32 {
-    u32::try_from(time.as_millis()).unwrap_or(UNBOUNDED)
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
 
 impl Age {
     /// The age of an event whose command has just come.
     pub(crate) const FRESH: Self = Self {
         min_millis: 0,
-        max_millis: 0,
+        slack_millis: 0,
+        is_bounded: true,
     };
     /// The age of an event that has arrived without one.
     pub(crate) const UNKNOWN: Self = Self {
-        min_millis: 0,
-        max_millis: UNBOUNDED,
+        is_bounded: false,
+        ..Self::FRESH
     };
 
     pub(crate) fn between(min: Duration, max: Option<Duration>) -> Self {
-        Self {
-            min_millis: millis(min),
-            max_millis: max.map_or(UNBOUNDED, |max| millis(max.max(min))),
+        match max {
+            Some(max) => Self::FRESH.after(min, max),
+            None => Self::at_least(min),
         }
     }
 
     pub(crate) fn at_least(min: Duration) -> Self {
-        Self::between(min, None)
+        Self::UNKNOWN.after(min, min)
     }
 
     pub(crate) fn min(self) -> Duration {
         Duration::from_millis(self.min_millis.into())
     }
 
+    pub(crate) fn slack(self) -> Duration {
+        Duration::from_millis(self.slack_millis.into())
+    }
+
     pub(crate) fn max(self) -> Option<Duration> {
-        (self.max_millis < UNBOUNDED).then(|| Duration::from_millis(self.max_millis.into()))
+        self.is_bounded.then(|| self.with_slack())
+    }
+
+    fn with_slack(self) -> Duration {
+        self.min().saturating_add(self.slack())
     }
 
     pub(crate) const fn at(self, at: Time) -> Dated {
@@ -80,8 +95,13 @@ impl Age {
 
     /// Returns the age after a time that is between `at_least` and `at_most`.
     pub(crate) fn after(self, at_least: Duration, at_most: Duration) -> Self {
-        let max = self.max().map(|max| max.saturating_add(at_most));
-        Self::between(self.min().saturating_add(at_least), max)
+        let min_millis = millis(self.min().saturating_add(at_least));
+        let max_millis = millis(self.with_slack().saturating_add(at_most));
+        Self {
+            min_millis,
+            slack_millis: max_millis.saturating_sub(min_millis),
+            is_bounded: self.is_bounded && max_millis < u32::MAX,
+        }
     }
 
     /// Returns the age at the arrival of a message that has told this one. If the message is an answer,
@@ -89,7 +109,10 @@ impl Age {
     pub(crate) fn on_arrival(self, since_request: Option<Duration>) -> Self {
         match since_request {
             Some(time) => self.after(Duration::ZERO, time),
-            None => Self::at_least(self.min()),
+            None => Self {
+                is_bounded: false,
+                ..self
+            },
         }
     }
 }
@@ -102,7 +125,13 @@ impl Dated {
         let rewind = |bound: Duration| bound.saturating_sub(elapsed);
         let min = self.age.min().max(rewind(later.age.min()));
         let maxima = [self.age.max(), later.age.max().map(rewind)];
-        self.age = Age::between(min, maxima.into_iter().flatten().min());
+        self.age = match maxima.into_iter().flatten().min() {
+            Some(max) => Age::FRESH.after(min, max),
+            None => {
+                let with_slack = self.age.with_slack().min(rewind(later.age.with_slack()));
+                Age::UNKNOWN.after(min, with_slack)
+            }
+        };
     }
 }
 
@@ -117,10 +146,12 @@ mod tests {
     #[test]
     fn no_time_gives_an_unknown_age_an_upper_bound() {
         let (short, long) = (Duration::from_secs(2), Duration::from_secs(5));
-        assert_eq!(Age::UNKNOWN.after(short, long), seconds(2, None));
+        let held = Age::UNKNOWN.after(short, long);
+        assert_eq!((held.min(), held.max()), (short, None));
+        assert_eq!(held.slack(), long - short);
         assert_eq!(Age::FRESH.after(short, long), seconds(2, Some(5)));
         assert_eq!(Age::FRESH.on_arrival(Some(long)), seconds(0, Some(5)));
-        assert_eq!(seconds(2, Some(5)).on_arrival(None), seconds(2, None));
+        assert_eq!(seconds(2, Some(5)).on_arrival(None), held);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //! | The page of a fetch | In fields of their own (`serf/events/fetch.rs`) |
 //!
 //! Each age is written as its lower bound and its *spread*, the distance to its upper bound. Rounding only
-//! widens the bounds.
+//! widens the bounds. Without an upper bound, the spread tells the slack. A datagram has no spread.
 //!
 //! The events of a datagram are in the order of their ages, oldest first, because Villein 0.2.7 applies a nack at
 //! the end of a datagram to all of its events. Like HashiCorp's agent, it takes the other nacks for real ones,
@@ -21,13 +21,17 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Encoding, Message, Received, SerfMessage, UserEvent, memberlist, native};
-use crate::base::age::Age;
+use crate::base::age::{Age, SLACK_MIN};
 use crate::base::types::SeqNo;
 
 /// The unit of a spread, and of the lower bound in a datagram.
 const STEP_MILLIS: u64 = 100;
-/// The spread of an age without an upper bound. Any other is one more than its number of steps.
+/// The spread of an age without an upper bound, if its slack is below [`SLACK_MIN`]. That of an age with
+/// one is one more than its number of steps.
 const NO_UPPER_BOUND: u32 = 0;
+/// Any other age without an upper bound adds this to the steps of its slack. Villein 0.2.7 reads that as a
+/// bound of years, which it treats as none.
+const SLACK_BASE: u32 = 1 << 31;
 /// In a push/pull, the spread shares a number with the coalesce flag, which is 0 if unknown, 1 if unset and 2
 /// if set. That usually saves a byte per event.
 const FLAG_STATES: u64 = 3;
@@ -53,15 +57,24 @@ fn steps(count: u32) -> Duration {
 /// Returns the lower bound in milliseconds, and the spread.
 pub(crate) fn split(age: Age) -> (u32, u32) {
     let millis = u32::try_from(age.min().as_millis()).unwrap_or(u32::MAX);
-    let distance = age.max().map(|max| max.saturating_sub(age.min()));
-    let count = distance.map(|it| it.as_millis().div_ceil(STEP_MILLIS.into()));
-    let spread = count.and_then(|it| u32::try_from(it).ok()?.checked_add(1));
-    (millis, spread.unwrap_or(NO_UPPER_BOUND))
+    let count = age.slack().as_millis().div_ceil(STEP_MILLIS.into());
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    let spread = if age.max().is_some() {
+        count.saturating_add(1)
+    } else if age.slack() >= SLACK_MIN {
+        count.saturating_add(SLACK_BASE)
+    } else {
+        NO_UPPER_BOUND
+    };
+    (millis, spread)
 }
 
 /// Reverses [`split`].
 pub(crate) fn join(millis: u32, spread: u32) -> Age {
     let min = Duration::from_millis(millis.into());
+    if let Some(count) = spread.checked_sub(SLACK_BASE) {
+        return Age::at_least(min).after(Duration::ZERO, steps(count));
+    }
     let count = spread.checked_sub(1);
     Age::between(min, count.map(|it| min.saturating_add(steps(it))))
 }
@@ -170,6 +183,16 @@ mod tests {
         assert_eq!(join(min, spread), millis(150, Some(350)));
         assert_eq!(Steps::of(millis(99, None)), Steps(0));
         assert_eq!(Steps::of(millis(199, None)), Steps(1));
+    }
+
+    #[test]
+    fn a_slack_travels_in_a_spread_that_is_too_wide_for_an_upper_bound() {
+        let with_slack = |slack| millis(150, None).after(Duration::ZERO, slack);
+        assert_eq!(split(with_slack(SLACK_MIN / 2)), (150, NO_UPPER_BOUND));
+        let (min, spread) = split(with_slack(SLACK_MIN));
+        assert_eq!(join(min, spread), with_slack(SLACK_MIN));
+        // This is how 0.2.7 reads it.
+        assert_eq!(Age::FRESH.after(Duration::ZERO, steps(spread)).max(), None);
     }
 
     #[test]

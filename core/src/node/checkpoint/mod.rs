@@ -24,7 +24,7 @@ use crate::node::Node;
 use crate::state::stable::StableState;
 
 /// Version of the encoding of [`Node`].
-pub const CHECKPOINT_VERSION: u16 = 73;
+pub const CHECKPOINT_VERSION: u16 = 74;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;
