@@ -36,6 +36,8 @@ pub(crate) const fn member_change(kind: MemberEventKind) -> &'static str {
 /// Why a process ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitReason {
+    /// It has to choose its address at its start, and its host is unplugged.
+    NoAddress,
     /// No target of its `start_join` has responded.
     StartJoinFailed,
     /// Its retry-join has used up its attempts.
@@ -55,6 +57,7 @@ impl From<ShutdownReason> for ExitReason {
 
 pub(crate) const fn shutdown(reason: ExitReason) -> &'static str {
     match reason {
+        ExitReason::NoAddress => "found no address, as it is unplugged and has any_address",
         ExitReason::StartJoinFailed => "no target of start_join responded",
         ExitReason::RetryJoinExhausted => "ran out of join attempts",
         ExitReason::NameConflict => "lost the name conflict",
@@ -64,6 +67,7 @@ pub(crate) const fn shutdown(reason: ExitReason) -> &'static str {
 /// Returns the `reason` of a shutdown in JSON, which programs compare.
 pub(crate) const fn shutdown_code(reason: ExitReason) -> &'static str {
     match reason {
+        ExitReason::NoAddress => "no address",
         ExitReason::StartJoinFailed => "start-join failed",
         ExitReason::RetryJoinExhausted => "retry-join exhausted",
         ExitReason::NameConflict => "its name is another's",

@@ -57,8 +57,6 @@ pub enum Warning {
     },
     /// The first setting needs the second, and no node has both.
     Needs(&'static str, &'static str),
-    /// An agent that has to choose its address has started on this host while it was unplugged.
-    StartWithoutAddress(String),
     /// A link is stateful, and none has a filter.
     StatefulWithoutBlock,
     /// An expectation requires a member that never exists, such as a spare host.
@@ -355,10 +353,6 @@ impl Warning {
                  put the sender's name or a version into the payload"
             ),
             Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
-            Self::StartWithoutAddress(host) => write!(
-                f,
-                "{host} starts while it is unplugged; a real agent without bind or advertise finds no address then, and exits; if yours has one, write any_address = false"
-            ),
             Self::StatefulWithoutBlock => f.write_str("stateful has no effect without block"),
             Self::AbsentMember { line, name } => write!(
                 f,

@@ -439,7 +439,7 @@ impl<'a> World<'a> {
             ProcessEvent::ScanAddresses => self.scan_addresses(host),
             ProcessEvent::Rotation(number) => self.continue_rotation(number),
             ProcessEvent::InterruptRotation(number) => self.interrupt_rotation(number),
-            ProcessEvent::Revive => self.restart(host, None),
+            ProcessEvent::Revive => self.revive(host),
             ProcessEvent::Restart { down } => self.restart_for_handler(host, down),
             ProcessEvent::ShutDown => self.poll_shutdown(host),
         }

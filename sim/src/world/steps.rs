@@ -6,8 +6,8 @@ use std::time::Duration;
 use villein_core::{Activity, Command, JoinTarget, KeyRequest, Name, Stimulus};
 
 use crate::describe::reply::{QueryTally, ReplyLine};
-use crate::describe::words;
-use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, Warning, across, one_way};
+use crate::describe::words::{self, ExitReason};
+use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, one_way};
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
 use crate::world::pending_commands::AfterReply;
@@ -219,10 +219,6 @@ impl World<'_> {
     pub(super) fn start(&mut self, host: HostId) {
         self.hosts.start(host, &mut self.schedule);
         self.observe(|observer, world| observer.on_start(world, host));
-        if self.scenario.chooses_address(host) && self.network.links.is_unplugged(host) {
-            let name = self.scenario.name(host).to_owned();
-            self.warnings.insert(Warning::StartWithoutAddress(name));
-        }
         self.watch_address(host);
         self.adopt_query_handlers(host);
         self.input_now(host, Stimulus::Tick);
@@ -290,6 +286,10 @@ impl World<'_> {
     pub(crate) fn restart(&mut self, host: HostId, join: Option<&[JoinTarget]>) {
         self.stop(host, Down::Process);
         self.faults.restarts += 1;
+        if self.finds_no_address(host) {
+            let reason = ExitReason::NoAddress;
+            return self.observe(|observer, world| observer.on_shutdown(world, host, reason));
+        }
         self.start(host);
         let node = &self.scenario.nodes[host.index()];
         let files_decide = node.agent_config.is_some();
@@ -301,6 +301,11 @@ impl World<'_> {
             None if self.scenario.start == Start::Joined && files_decide => {}
             None => self.first_join(host),
         }
+    }
+
+    /// Returns `true` if a new process would exit at once, because it has no address to choose.
+    pub(super) fn finds_no_address(&self, host: HostId) -> bool {
+        self.scenario.chooses_address(host) && self.network.links.is_unplugged(host)
     }
 
     /// Freezes processes.

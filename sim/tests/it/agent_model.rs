@@ -354,14 +354,17 @@ fn hashicorps_agent_repeats_an_update_with_later_member_events() {
 }
 
 #[test]
-fn a_start_without_an_address_gets_a_warning() {
-    let text = joined("a b", "5s", "") + &steps(&[("1s", "unplug = 'b'"), ("3s", "restart = 'b'")]);
-    let warns = |settings| {
-        warnings(&play_with(&text, settings))
-            .concat()
-            .contains("b starts while it is unplugged")
-    };
-    assert!(warns(&[]) && !warns(&["any_address=false"]));
+fn an_agent_that_has_to_choose_its_address_exits_on_an_unplugged_host() {
+    let script = steps(&[
+        ("1s", "unplug = 'b'"),
+        ("3s", "restart = 'b'"),
+        ("4s", "plug = 'b'"),
+    ]);
+    let text = joined("a b", "60s", "") + &script;
+    let exited = expects(&["shutdown = ['b']", "at = 'a'\nsees = { b = 'failed' }"]);
+    met(&play(&(text.clone() + &exited)));
+    let started = expects(&["shutdown = []", "at = 'a'\nsees = { b = 'alive' }"]);
+    met(&play_with(&(text + &started), &["any_address=false"]));
 }
 
 #[test]

@@ -219,7 +219,10 @@ fn a_boot_event_reaches_the_hosts_that_have_restarted_before() {
         ];
         let all = "at = 'a3'\nevents = { kind = 'user', count = 6 }";
         let script = [restarts, &script].concat();
-        met(&play_sites(0, settings, &script, &[&deploys("a3", 1), all]));
+        // Only an agent with `bind` starts while it is unplugged.
+        let settings = format!("{settings}\nany_address = false");
+        let wanted = [&deploys("a3", 1), all];
+        met(&play_sites(0, &settings, &script, &wanted));
     }
 }
 

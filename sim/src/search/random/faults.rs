@@ -183,6 +183,8 @@ impl RandomScenario {
         } else {
             self.writer.on(at, "crash", [name]);
             let at = at + self.draw.below(LASTS);
+            // Without an address, the agent would exit.
+            self.writer.on(at, "plug", [name]);
             self.writer.restart_as(at, name, SPARE);
             self.final_names[node] = SPARE.to_owned();
         }
@@ -245,6 +247,8 @@ impl RandomScenario {
             _ => "",
         };
         let keys = format!("nodes = [{name:?}]{disk}{wire}");
+        // Without an address, the agent would exit.
+        self.writer.on(at, "plug", [name]);
         self.writer.table(at, "restart", &keys);
     }
 

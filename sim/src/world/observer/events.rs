@@ -271,7 +271,9 @@ impl Observer<'_> {
     /// Records that a node asks to be stopped. Expectations do not count it if an attacker can be
     /// the reason, but then the node must have been out of touch with most members.
     pub(crate) fn on_shutdown(&mut self, world: WorldState<'_>, host: HostId, reason: ExitReason) {
-        if self.scenario.has_attacker() && reason != ExitReason::StartJoinFailed {
+        let has_failed_to_start =
+            matches!(reason, ExitReason::NoAddress | ExitReason::StartJoinFailed);
+        if self.scenario.has_attacker() && !has_failed_to_start {
             let checked = world.outvoted(host, self.joined.get(&host));
             self.check(world.schedule, host, checked);
         } else {
