@@ -275,7 +275,7 @@ fn a_rolling_restart_waits_until_each_node_is_a_member() {
     let text = joined(
         "a b c",
         "60s",
-        "retry_join = { targets = [\"a\", \"c\"], interval = \"1s\" }",
+        "any_address = false\nretry_join = { targets = [\"a\", \"c\"], interval = \"1s\" }",
     ) + &steps(&[
         ("1s", "unplug = \"b\""),
         (
