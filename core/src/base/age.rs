@@ -17,8 +17,8 @@
 //! # Limitation
 //!
 //! The clock of a paused virtual machine may not count the pause. Its events then look younger than they
-//! are, so a new agent can handle one from before its start. If its own agent is new, that can skip the
-//! events that were sent during the pause.
+//! are, so a new agent can handle one from before its start. If the agent on that machine has started in the
+//! last 5 minutes without a snapshot, it can take the events of the pause for ones from before its start.
 
 use core::time::Duration;
 

@@ -36,7 +36,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::io::{Input, Output, Stimulus, StreamEvent, StreamId};
 use crate::api::report::Report;
-use crate::base::age::SLACK_MIN;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::node::{Node, canonical};
@@ -178,11 +177,6 @@ impl Node {
         out: &mut Vec<Output>,
     ) {
         let is_stalled = at.since(deadline) >= limits::STALL_MIN || self.backlog.since.is_some();
-        if at.since(deadline) >= SLACK_MIN {
-            // The queued events now have a slack, with which `Ctx::broadcast_event` would not have taken them.
-            let events = &mut self.queues.events;
-            events.invalidate_if(|dated, _| dated.age.max().is_none());
-        }
         let due = self.timers.first_due(at);
         let before = due.map_or(at, Time::previous).max(self.now);
         let placement = match stimulus {

@@ -13,7 +13,7 @@ use alloc::boxed::Box;
 
 use super::Ctx;
 use crate::api::log::Log;
-use crate::base::age::{Age, SLACK_MIN};
+use crate::base::age::Age;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::broadcasts::Waiter;
@@ -101,10 +101,6 @@ impl Ctx<'_> {
         original: &[u8],
         if_too_long: IfTooLong,
     ) {
-        // A datagram tells no slack, so the event would look newer than it is. Repair passes it on instead.
-        if age.max().is_none() && age.slack() >= SLACK_MIN {
-            return;
-        }
         let message = Message::Serf(SerfMessage::Event(event));
         let Some(bytes) = self.encode_or(if_too_long, &message, original) else {
             return;
