@@ -89,11 +89,12 @@ impl World<'_> {
         if !state.runs() || state.is_stopping() {
             return;
         }
+        let leaves_user_events = self.leaves_user_events(host);
         while let Some(queue) = self.hosts[host].handlers_mut()
             && let Some(next) = queue.pop()
         {
             if let Job::Event(event @ Event::User(user)) = &next.job {
-                if queue.leaves_user_events {
+                if leaves_user_events {
                     self.observer.on_dropped(host, event);
                     continue;
                 }

@@ -450,12 +450,8 @@ impl World<'_> {
             self.network.addresses_max(),
         );
         let command = invocation.command;
-        if self.hosts[host].core().is_some() {
-            match command {
-                Command::Stop => return self.terminate(host, id),
-                Command::Leave if invocation.then != AfterReply::Stay => self.on_leave(host),
-                _ => {}
-            }
+        if self.hosts[host].core().is_some() && matches!(command, Command::Stop) {
+            return self.terminate(host, id);
         }
         let input = Inbound::other(Stimulus::Command { id, command });
         match delay {

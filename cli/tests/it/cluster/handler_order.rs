@@ -59,24 +59,48 @@ fn handlers_run_in_the_order_of_arrival_as_in_hashicorps_agent() {
 }
 
 #[test]
-fn a_leave_goes_first_and_the_waiting_user_events_follow() {
-    side_by_side([true, false], |rejoins| {
+fn a_leave_goes_first_and_user_events_wait_only_if_the_next_agent_can_catch_up() {
+    let cases = [(true, true), (true, false), (false, true)];
+    side_by_side(cases, |(rejoins, has_peer)| {
         let (net, folder) = (net!(), Folder::new());
-        let ops = Agent::start(net, 11, "ops", &[]);
-        let flags = [
+        let ops = has_peer.then(|| Agent::start(net, 11, "ops", &[]));
+        let mut flags = vec![
             blocking_handler(&folder),
             recording_handler(&folder),
             format!("-snapshot={}", folder.path("snapshot")),
-            format!("-join={}", ops.ip),
             format!("-rejoin={rejoins}"),
         ];
-        let web = Agent::start(net, 12, "web", &flags.each_ref().map(String::as_str));
+        flags.extend(ops.as_ref().map(|it| format!("-join={}", it.ip)));
+        let flags = Vec::from_iter(flags.iter().map(String::as_str));
+        let start = || Agent::start(net, 12, "web", &flags);
+        let web = start();
         send(&web, "block", "");
         send(&web, "job", "1");
-        web.process.signal(Signal::INT);
+        web.ask(&["leave"]);
         wait_for_info(&web, "events_waiting = 2");
         unblock(&folder);
         web.process.end();
+        if rejoins && has_peer {
+            assert_eq!(folder.read("seen"), "member-leave web\n");
+            seen_until(&start(), &folder, "user 1");
+        }
         assert_eq!(folder.read("seen"), "member-leave web\nuser 1\n");
     });
+}
+
+#[test]
+fn a_leaving_agent_handles_the_event_that_it_has_just_accepted() {
+    let (net, folder) = (net!(), Folder::new());
+    let ops = Agent::start(net, 11, "ops", &[]);
+    let flags = [
+        recording_handler(&folder),
+        format!("-snapshot={}", folder.path("snapshot")),
+        format!("-join={}", ops.ip),
+        "-rejoin".to_owned(),
+    ];
+    let web = Agent::start(net, 12, "web", &flags.each_ref().map(String::as_str));
+    web.ask(&["event", "job", "1"]);
+    web.process.signal(Signal::INT);
+    web.process.end();
+    assert!(folder.read("seen").contains("user 1\n"));
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use mio::Waker;
 use villein_core::run::{RunOffer, RunStatus, RunStep};
-use villein_core::{Event, EventId, LamportTime, Loss, QueryKey, Time};
+use villein_core::{Event, EventId, LamportTime, Loss, MemberView, QueryKey, Status, Time};
 
 use self::health::Health;
 pub(crate) use self::health::Load;
@@ -118,6 +118,9 @@ impl Dispatcher {
             return;
         }
         self.stop_retries_if_ending(context);
+        if self.catches_up && has_left_live_members(context) {
+            self.handlers.hold_user_events();
+        }
         self.handlers
             .set_run_concurrency(NonZeroUsize::new(settings.run_concurrency));
         while let Some(next) = self.handlers.next_script(
@@ -259,4 +262,12 @@ fn is_ending(context: &Context<'_>) -> bool {
         context.stage(),
         Stage::Finishing { .. } | Stage::Stopping(_)
     )
+}
+
+/// Returns `true` if the agent's leave has ended, and another member still runs. Agents that leave at the same
+/// time know of each other by then.
+fn has_left_live_members(context: &Context<'_>) -> bool {
+    let is_alive = |member: &MemberView| member.info.status == Status::Alive;
+    matches!(context.stage(), Stage::Finishing { .. })
+        && context.node.members().iter().any(is_alive)
 }

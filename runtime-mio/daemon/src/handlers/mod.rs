@@ -93,6 +93,8 @@ pub(crate) struct Handlers {
     next_pipe: u64,
     /// User events that arrived after the agent had begun to stop.
     late: Vec<HandlerEvent>,
+    /// Set once the waiting user events are left to the next agent.
+    holds_user_events: bool,
     /// The missed user event at the head of the queue, while the core records its attempt.
     ready: Option<EventId>,
     /// Set from the core's answer about that event until the next turn.
@@ -162,6 +164,7 @@ impl Handlers {
             has_overflowed: false,
             handled: Vec::new(),
             late: Vec::new(),
+            holds_user_events: false,
             ready: None,
             is_answered: false,
             finished_queries: Vec::new(),
@@ -226,7 +229,8 @@ impl Handlers {
         if !self.has_room(Lane::Events, event_concurrency) {
             return None;
         }
-        let id = self.waiting.iter().next()?.id;
+        let at = self.next_waiting()?;
+        let id = self.waiting.iter().nth(at)?.id;
         // Once the core has been asked, its answer decides, even if the event no longer needs an attempt.
         if let Some(id) = id.filter(|&id| self.ready == Some(id) || needs_attempt(id)) {
             if self.ready.replace(id) != Some(id) {
@@ -234,7 +238,7 @@ impl Handlers {
             }
             return None;
         }
-        self.waiting.remove(0)
+        self.waiting.remove(at)
     }
 
     /// Takes the core's answer about a missed user event, and removes that event unless it `may_start`.
@@ -252,6 +256,15 @@ impl Handlers {
     /// Returns `true` once after [`Self::on_attempt`].
     pub(crate) const fn take_answered(&mut self) -> bool {
         mem::replace(&mut self.is_answered, false)
+    }
+
+    /// Returns the position of the first waiting event that this agent will handle.
+    fn next_waiting(&self) -> Option<usize> {
+        if self.holds_user_events {
+            self.waiting.others().next().map(|(at, _)| at)
+        } else {
+            (!self.waiting.is_empty()).then_some(0)
+        }
     }
 
     /// Queues an event if a script matches it.
@@ -483,7 +496,7 @@ impl Handlers {
 
     /// Returns `true` while an event is handled, or waits for this agent.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.active.is_empty() || !self.waiting.is_empty()
+        !self.active.is_empty() || self.next_waiting().is_some()
     }
 }
 

@@ -10,9 +10,6 @@
 //! | A script waits for a retry | It gets no more time. Its user event is left to the next agent, or reported as missed |
 //! | An event waits, or arrives late | It is named in the log |
 //!
-//! A leaving agent goes on with its queue for as long as it waits for handlers. The next agent could catch up on
-//! those events only if there is one, and if another member has kept running.
-//!
 //! An agent may also crash, so [`Handlers::save`] keeps the record up to date in every turn.
 
 use std::time::Duration;
@@ -51,6 +48,13 @@ impl Handlers {
         {
             self.waiting.hurry(&leave);
         }
+    }
+
+    /// Leaves the user events that have not started to the next agent. An event counts as handled
+    /// from its start, and the exit may kill its script, as it does in a container, or come before its next one.
+    /// The next agent gets the events from another member's memory, so call this only if there is such a member.
+    pub(crate) const fn hold_user_events(&mut self) {
+        self.holds_user_events = true;
     }
 
     /// Lets no script wait for a retry any more.

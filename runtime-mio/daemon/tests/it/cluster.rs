@@ -161,8 +161,10 @@ impl Stall {
 fn an_agent_that_stalls_suspects_nobody_when_it_goes_on() {
     let folder = Folder::new();
     let one = Running::start("n1", |options| {
-        let encode = |_: &Tags| {
-            STALL.wait();
+        let encode = |tags: &Tags| {
+            if !tags.is_empty() {
+                STALL.wait();
+            }
             Ok(Vec::new())
         };
         options.driver.files.tags = Some(KeptFile {

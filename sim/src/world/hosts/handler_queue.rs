@@ -32,8 +32,6 @@ pub(crate) struct HandlerQueue {
     active_runs: BTreeSet<RunId>,
     /// The user events whose handlers have started, until the core is told.
     pub(crate) handled: Vec<EventId>,
-    /// Set during a leave after which the next process catches up on user events.
-    pub(crate) leaves_user_events: bool,
     /// The missed user event at the head of the queue, while the core records its attempt.
     pub(crate) ready: Option<EventId>,
 }
@@ -47,7 +45,6 @@ impl HandlerQueue {
             active_queries: 0,
             active_runs: BTreeSet::new(),
             handled: Vec::new(),
-            leaves_user_events: false,
             ready: None,
         }
     }
