@@ -264,8 +264,8 @@ fn is_ending(context: &Context<'_>) -> bool {
     )
 }
 
-/// Returns `true` if the agent's leave has ended, and another member still runs. Agents that leave at the same
-/// time know of each other by then.
+/// Returns `true` if the agent's leave has ended, and it lists another member as alive. By then, it
+/// has heard of the leaves that began within about half a second of its own.
 fn has_left_live_members(context: &Context<'_>) -> bool {
     let is_alive = |member: &MemberView| member.info.status == Status::Alive;
     matches!(context.stage(), Stage::Finishing { .. })
