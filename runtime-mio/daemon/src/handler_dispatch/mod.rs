@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use mio::Waker;
 use villein_core::run::{RunOffer, RunStatus, RunStep};
-use villein_core::{Event, EventId, LamportTime, Loss, MemberView, QueryKey, Status, Time};
+use villein_core::{Event, EventId, LamportTime, Loss, QueryKey, Time};
 
 use self::health::Health;
 pub(crate) use self::health::Load;
@@ -267,7 +267,5 @@ fn is_ending(context: &Context<'_>) -> bool {
 /// Returns `true` if the agent's leave has ended, and it lists another member as alive. By then, it
 /// has heard of the leaves that began within about half a second of its own.
 fn has_left_live_members(context: &Context<'_>) -> bool {
-    let is_alive = |member: &MemberView| member.info.status == Status::Alive;
-    matches!(context.stage(), Stage::Finishing { .. })
-        && context.node.members().iter().any(is_alive)
+    matches!(context.stage(), Stage::Finishing { .. }) && context.node.lists_other_as_alive()
 }
