@@ -1,102 +1,46 @@
-//! Headless Chromium, with a mouse and a keyboard that tests operate over its DevTools protocol.
+//! A page in headless Chromium, with a mouse and a keyboard that tests operate.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-/// Seconds after which Chromium counts as hung. On a busy machine, one page can take over a minute.
-pub(crate) const HUNG_AFTER: &str = "600";
+use crate::chromium::Chromium;
 
-/// Returns `true` if Chromium and `timeout` are installed. Otherwise the test is skipped.
-pub(crate) fn has_chromium() -> bool {
-    ["chromium", "timeout"]
-        .into_iter()
-        .all(|name| villein_testing::installed(name).is_some())
+/// A page that shares no storage with any other. An uncaught error in it fails the test.
+pub(crate) struct Page {
+    chromium: Arc<Chromium>,
+    context: Value,
+    session: Value,
 }
 
-/// Returns the flags for a temporary profile, and for no network access but to 127.0.0.1.
-pub(crate) fn flags(profile: &Path) -> Vec<String> {
-    let flags = [
-        "--headless",
-        "--no-sandbox",
-        "--disable-gpu",
-        "--no-first-run",
-        "--disable-sync",
-        "--disable-background-networking",
-        "--disable-component-update",
-        "--disable-default-apps",
-        "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-        "--hide-scrollbars",
-        &format!("--user-data-dir={}", profile.display()),
-    ];
-    flags.map(str::to_owned).to_vec()
-}
-
-/// A browser with one page. An uncaught error in the page fails the test.
-pub(crate) struct Browser {
-    process: Child,
-    replies: BufReader<ChildStdout>,
-    session: Option<Value>,
-    calls: u64,
-    _profile: TempDir,
-}
-
-impl Browser {
+impl Page {
     pub(crate) fn open(url: &str) -> Self {
-        let profile = tempfile::tempdir().unwrap();
-        // Chromium reads commands from descriptor 3, and exits when that is closed.
-        let mut process = Command::new("sh")
-            .args([
-                "-c",
-                &format!(r#"exec timeout {HUNG_AFTER} chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#),
-                "sh",
-            ])
-            .args(["--remote-debugging-pipe", "--window-size=1400,950"])
-            .args(flags(profile.path()))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut browser = Self {
-            replies: BufReader::new(process.stdout.take().unwrap()),
-            process,
-            session: None,
-            calls: 0,
-            _profile: profile,
-        };
-        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
+        let chromium = Chromium::shared();
+        let call = |method, params| chromium.call(None, method, params).unwrap();
+        let context = call("Target.createBrowserContext", json!({}))["browserContextId"].take();
+        let blank = json!({ "url": "about:blank", "browserContextId": context });
+        let target = call("Target.createTarget", blank);
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
-        browser.session = Some(browser.call("Target.attachToTarget", attach)["sessionId"].take());
-        browser.call("Runtime.enable", json!({}));
-        browser.call(
+        let session = call("Target.attachToTarget", attach)["sessionId"].take();
+        let mut page = Self {
+            chromium,
+            context,
+            session,
+        };
+        page.call("Runtime.enable", json!({}));
+        page.call(
             "Emulation.setFocusEmulationEnabled",
             json!({ "enabled": true }),
         );
-        browser.call("Page.navigate", json!({ "url": url }));
-        browser
+        page.call("Page.navigate", json!({ "url": url }));
+        page
     }
 
+    #[track_caller]
     pub(crate) fn call(&mut self, method: &str, params: Value) -> Value {
-        self.calls += 1;
-        let mut call = json!({ "id": self.calls, "method": method, "params": params });
-        if let Some(session) = &self.session {
-            call["sessionId"] = session.clone();
-        }
-        write!(self.process.stdin.as_ref().unwrap(), "{call}\0").unwrap();
-        loop {
-            let mut bytes = Vec::new();
-            self.replies.read_until(0, &mut bytes).unwrap();
-            assert_eq!(bytes.pop(), Some(0), "Chromium has ended");
-            let mut reply: Value = serde_json::from_slice(&bytes).unwrap();
-            assert!(reply["method"] != "Runtime.exceptionThrown", "{reply}");
-            if reply["id"] == self.calls {
-                assert!(reply["error"].is_null(), "{call}: {reply}");
-                return reply["result"].take();
-            }
-        }
+        self.chromium
+            .call(Some(&self.session), method, params)
+            .unwrap()
     }
 
     /// Returns the value of an expression, or `null` if it throws.
@@ -184,9 +128,11 @@ impl Browser {
     }
 }
 
-impl Drop for Browser {
+impl Drop for Page {
     fn drop(&mut self) {
-        drop(self.process.stdin.take());
-        let _ = self.process.wait();
+        let context = json!({ "browserContextId": self.context });
+        let _ = self
+            .chromium
+            .call(None, "Target.disposeBrowserContext", context);
     }
 }

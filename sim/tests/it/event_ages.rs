@@ -62,7 +62,7 @@ fn a_host_that_starts_during_a_partition_handles_the_later_events_of_the_other_s
 
 #[test]
 fn it_finds_the_sender_among_many_members() {
-    for transport in TRANSPORTS {
+    for transport in repetitions(1, TRANSPORTS) {
         let text = format!(
             "[run]\nuntil = '90s'\n[cluster]\ncount = 100\nstart = 'joined'\n\
             retry_join = {{ targets = ['n1'] }}\n{transport}\n"

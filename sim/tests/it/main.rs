@@ -8,6 +8,7 @@ mod agent_model;
 mod browser;
 mod causes;
 mod checkers;
+mod chromium;
 mod clusters;
 mod contact;
 mod controls;

@@ -10,7 +10,7 @@ use villein_sim::results::history::History;
 use villein_sim::results::recordings::Recordings;
 use villein_sim::scenario::Scenario;
 
-use crate::browser::{self, has_chromium};
+use crate::chromium::{self, has_chromium};
 use crate::incident;
 
 /// A partition with two unmet expectations: the first at 40 s, the second at 89 s.
@@ -145,8 +145,8 @@ impl Seen {
 fn chromium(dir: &Path, file: &str, more: &[&str]) -> Output {
     let profile = tempfile::tempdir().expect("a directory");
     let output = Command::new("timeout")
-        .args([browser::HUNG_AFTER, "chromium", "--window-size=1500,1300"])
-        .args(browser::flags(profile.path()))
+        .args([chromium::HUNG_AFTER, "chromium", "--window-size=1500,1300"])
+        .args(chromium::flags(profile.path()))
         .args(more)
         .arg(format!("file://{}/{file}", dir.display()))
         .output()

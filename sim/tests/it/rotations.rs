@@ -1,5 +1,7 @@
 //! `serf keys -rotate` in scenarios.
 
+use villein_testing::is_thorough;
+
 use super::{assert_output, expects, joined, met, play, run, steps};
 
 const ROTATE: &str = "key = { nodes = 'a', rotate = 'second' }";
@@ -463,9 +465,10 @@ fn the_retry_of_a_change_does_not_undo_the_next_command() {
     let settings = "encrypt = true\nkeyring_file = true\n[[node]]\nname = 'n2..n6'\nlike = 'serf-0.9'\n[link]\ndelay = '1ms..5ms'\n";
     let wanted = expects(&["keys = ['first']"]);
     let scenario = joined("n1..n6", "10s", &format!("{settings}{script}{wanted}"));
+    let seeds = if is_thorough() { 200 } else { 20 };
     let (code, text) = run(
         &scenario.replace("[run]", "[run]\nplays = 1"),
-        "--seeds 0..200",
+        &format!("--seeds 0..{seeds}"),
     );
     assert_eq!(code, 0, "{text}");
 }

@@ -1,21 +1,22 @@
 //! What the editor's buttons and keys do to the text, in Chromium.
 
-use villein_testing::wait_until;
+use villein_testing::{repetitions, wait_until};
 
 use super::Server;
 use super::page::{open, wait_for_run};
-use crate::browser::{Browser, has_chromium};
+use crate::browser::Page;
+use crate::chromium::has_chromium;
 use crate::{joined, steps};
 
 /// Replaces the text, and waits for its run.
-fn load(page: &mut Browser, text: &str) {
+fn load(page: &mut Page, text: &str) {
     page.fill("#text", text);
     wait_until(|| page.text("body:not(.outdated) #text") == text);
 }
 
 /// Clicks a button, and returns the new text once it has run.
 #[track_caller]
-fn text_after(page: &mut Browser, button: &str) -> String {
+fn text_after(page: &mut Page, button: &str) -> String {
     let before = page.text("#text");
     page.click(button);
     let mut text = String::new();
@@ -35,12 +36,13 @@ fn an_expectation_right_after_a_step_is_the_suggested_one() {
     let server = Server::start(None);
     let mut page = open(&server);
     let cut = ("10s", "cut = [['a', 'b'], ['*']]");
-    for (script, cursor) in [
+    let cases = [
         (steps(&[("10s", "crash = 'b'")]), "10"),
         (steps(&[cut]), "10"),
         (steps(&[cut]), "11"),
         (steps(&[cut, ("60s", "heal = 'all'")]), "60"),
-    ] {
+    ];
+    for (script, cursor) in repetitions(1, cases) {
         let text = joined("a b c d", "150s", &script);
         load(&mut page, &text);
         page.fill("#cursor", cursor);

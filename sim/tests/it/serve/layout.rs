@@ -5,12 +5,13 @@ use villein_testing::wait_until;
 
 use super::Server;
 use super::page::{open, wait_for_run};
-use crate::browser::{Browser, has_chromium};
+use crate::browser::Page;
+use crate::chromium::has_chromium;
 use crate::incident::sim;
 use crate::{joined, steps};
 
 /// Returns `true` if an element is in the window, and no scrolling panel hides a part of it.
-fn is_in_view(page: &mut Browser, selector: &str) -> bool {
+fn is_in_view(page: &mut Page, selector: &str) -> bool {
     let share = format!(
         "new Promise((done) => new IntersectionObserver(([it]) => done(it.intersectionRatio))
             .observe(document.querySelector({selector:?})))"
@@ -98,7 +99,7 @@ fn a_report_in_a_hidden_frame_is_drawn_when_it_is_shown() {
     crate::write(&dir, "x.toml", &joined("a b c", "9s", ""));
     assert_eq!(sim(&dir, "run x.toml --report=x.html").0, 0);
     let report = std::fs::read_to_string(dir.path().join("x.html")).unwrap();
-    let mut page = Browser::open("about:blank");
+    let mut page = Page::open("about:blank");
     page.evaluate(&format!(
         "var frame = document.createElement('iframe'), isLoaded = false;
         Object.assign(frame, {{ width: 1200, height: 800, srcdoc: {} }});

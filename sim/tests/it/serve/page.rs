@@ -4,7 +4,8 @@ use serde_json::json;
 use villein_testing::wait_until;
 
 use super::Server;
-use crate::browser::{Browser, has_chromium};
+use crate::browser::Page;
+use crate::chromium::has_chromium;
 use crate::incident::sim;
 
 const SCENARIO: &str = r#"# Two zones.
@@ -17,15 +18,15 @@ nodes = ["a", "b", "c", "d", "e"]
 start = "joined"
 "#;
 
-pub(super) fn open(server: &Server) -> Browser {
-    let mut page = Browser::open(&server.url());
+pub(super) fn open(server: &Server) -> Page {
+    let mut page = Page::open(&server.url());
     page.wait_for("#verdict", "as expected");
     page
 }
 
 /// Waits until the page has a text, and shows its run.
 #[track_caller]
-pub(super) fn wait_for_run(page: &mut Browser, text: &str) {
+pub(super) fn wait_for_run(page: &mut Page, text: &str) {
     page.wait_for("body:not(.outdated) #text", text);
 }
 
@@ -97,7 +98,7 @@ fn the_keyboard_is_enough_and_a_scenario_without_a_file_is_downloaded() {
     let mut page = open(&server);
     let downloads = json!({ "behavior": "allow", "downloadPath": server.dir.path() });
     page.call("Page.setDownloadBehavior", downloads);
-    let tab_to = |page: &mut Browser, selector: &str| {
+    let tab_to = |page: &mut Page, selector: &str| {
         wait_until(|| {
             page.press("Tab");
             page.evaluate(&format!("document.activeElement.matches({selector:?})")) == true

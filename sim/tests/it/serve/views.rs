@@ -4,7 +4,8 @@ use villein_testing::wait_until;
 
 use super::Server;
 use super::page::open;
-use crate::browser::{Browser, has_chromium};
+use crate::browser::Page;
+use crate::chromium::has_chromium;
 use crate::{expects, joined, steps};
 
 #[test]
@@ -41,7 +42,7 @@ fn a_failed_run_opens_with_the_view_of_most_nodes() {
     let script = steps(&[("1s", "unplug = 'n14'")])
         + &expects(&["at = 'n14'\nnever_events = ['member-failed']"]);
     let server = Server::start(Some(&joined("n1..n14", "3m", &script)));
-    let mut page = Browser::open(&server.url());
+    let mut page = Page::open(&server.url());
     page.wait_for("#verdict", "failed");
     page.fill("#cursor", "180");
     let red = "[...document.querySelectorAll('.host title')].map((it) => it.textContent)
@@ -66,7 +67,7 @@ fn a_click_moves_the_cursor_while_the_run_plays() {
         page.fill("#cursor", "1");
         page.click("#play");
         wait_until(|| page.evaluate("time > 1000") == true);
-        page.click_around(target, Browser::wait_for_frame);
+        page.click_around(target, Page::wait_for_frame);
         page.wait_for_frame();
         let time = page.evaluate("time / 1000").as_f64().unwrap();
         assert!(seconds.contains(&time), "{target}: {time}");
