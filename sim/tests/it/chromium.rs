@@ -11,8 +11,11 @@ use std::sync::{Arc, Mutex, Weak};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Seconds after which Chromium counts as hung. On a busy machine, the pages that share it can take ten minutes.
-pub(crate) const HUNG_AFTER: &str = "1800";
+/// Seconds after which Chromium is killed. On a busy machine, one page can take over a minute.
+pub(crate) const HUNG_AFTER: &str = "600";
+
+/// The same for the process that is shared, and so lives for many pages.
+const SHARED_HUNG_AFTER: &str = "1800";
 
 /// Returns `true` if Chromium and `timeout` are installed. Otherwise the test is skipped.
 pub(crate) fn has_chromium() -> bool {
@@ -62,7 +65,9 @@ impl Chromium {
         let mut process = Command::new("sh")
             .args([
                 "-c",
-                &format!(r#"exec timeout {HUNG_AFTER} chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#),
+                &format!(
+                    r#"exec timeout {SHARED_HUNG_AFTER} chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#
+                ),
                 "sh",
             ])
             .args(["--remote-debugging-pipe", "--no-startup-window"])
@@ -128,7 +133,7 @@ impl Connection {
             let mut bytes = Vec::new();
             self.replies.read_until(0, &mut bytes)?;
             if bytes.pop() != Some(0) {
-                return Err(io::Error::other("Chromium has ended"));
+                return Err(io::Error::other(format!("Chromium has ended in {call}")));
             }
             let message: Value = serde_json::from_slice(&bytes)?;
             if message["id"] == self.calls {
