@@ -4,44 +4,39 @@
 //! share one process, which ends with the last of them.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::{Arc, Mutex, Weak};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Seconds after which Chromium is killed. On a busy machine, one page can take over a minute.
-pub(crate) const HUNG_AFTER: &str = "600";
+/// Seconds after which Chromium is killed. On a busy machine, its pages can take ten minutes.
+const LIFETIME_MAX: u32 = 1_800;
 
-/// The same for the process that is shared, and so lives for many pages.
-const SHARED_HUNG_AFTER: &str = "1800";
+/// No window but those of the tests, and no network access but to 127.0.0.1.
+const FLAGS: &[&str] = &[
+    "--headless",
+    "--remote-debugging-pipe",
+    "--no-sandbox",
+    "--disable-gpu",
+    "--no-first-run",
+    "--no-startup-window",
+    "--disable-sync",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-default-apps",
+    // Each window would start renderers for its address bar, and a spare one.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--hide-scrollbars",
+    "--window-size=1400,950",
+];
 
 /// Returns `true` if Chromium and `timeout` are installed. Otherwise the test is skipped.
 pub(crate) fn has_chromium() -> bool {
     ["chromium", "timeout"]
         .into_iter()
         .all(|name| villein_testing::installed(name).is_some())
-}
-
-/// Returns the flags for a temporary profile, and for no network access but to 127.0.0.1.
-pub(crate) fn flags(profile: &Path) -> Vec<String> {
-    let flags = [
-        "--headless",
-        "--no-sandbox",
-        "--disable-gpu",
-        "--no-first-run",
-        "--disable-sync",
-        "--disable-background-networking",
-        "--disable-component-update",
-        "--disable-default-apps",
-        // Each window would start renderers for its address bar, and a spare one.
-        "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess",
-        "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-        "--hide-scrollbars",
-        &format!("--user-data-dir={}", profile.display()),
-    ];
-    flags.map(str::to_owned).to_vec()
 }
 
 pub(crate) struct Chromium {
@@ -65,14 +60,11 @@ impl Chromium {
         let mut process = Command::new("sh")
             .args([
                 "-c",
-                &format!(
-                    r#"exec timeout {SHARED_HUNG_AFTER} chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#
-                ),
+                &format!(r#"exec timeout {LIFETIME_MAX} chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#),
                 "sh",
             ])
-            .args(["--remote-debugging-pipe", "--no-startup-window"])
-            .arg("--window-size=1400,950")
-            .args(flags(profile.path()))
+            .args(FLAGS)
+            .arg(format!("--user-data-dir={}", profile.path().display()))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

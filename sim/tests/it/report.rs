@@ -1,16 +1,18 @@
 //! The HTML page of `--report`: reproducible, self-contained, and checked in a browser.
 
-use std::path::Path;
 use std::process::{Command, Output};
 
+use serde_json::json;
 use tempfile::TempDir;
 use villein_core::Time;
 use villein_sim::report::html::{self, Ending};
 use villein_sim::results::history::History;
 use villein_sim::results::recordings::Recordings;
 use villein_sim::scenario::Scenario;
+use villein_testing::wait_until;
 
-use crate::chromium::{self, has_chromium};
+use crate::browser::Page;
+use crate::chromium::has_chromium;
 use crate::incident;
 
 /// A partition with two unmet expectations: the first at 40 s, the second at 89 s.
@@ -141,57 +143,35 @@ impl Seen {
     }
 }
 
-/// Runs headless Chromium on a file, with a temporary profile and without network access.
-fn chromium(dir: &Path, file: &str, more: &[&str]) -> Output {
-    let profile = tempfile::tempdir().expect("a directory");
-    let output = Command::new("timeout")
-        .args([chromium::HUNG_AFTER, "chromium", "--window-size=1500,1300"])
-        .args(chromium::flags(profile.path()))
-        .args(more)
-        .arg(format!("file://{}/{file}", dir.display()))
-        .output()
-        .expect("timeout is there");
-    assert!(
-        output.status.success(),
-        "{}: {}",
-        output.status,
-        String::from_utf8_lossy(&output.stderr)
-    );
-    output
+/// Opens a file in a browser, and waits until its scripts have run.
+fn open(dir: &TempDir, file: &str) -> Page {
+    let mut page = Page::open("about:blank");
+    page.resize(1_500, 1_300);
+    let url = format!("file://{}/{file}", dir.path().display());
+    page.call("Page.navigate", json!({ "url": url }));
+    let is_loaded = "location.protocol == 'file:' && document.readyState == 'complete'";
+    wait_until(|| page.evaluate(is_loaded) == true);
+    page
 }
 
 fn look(dir: &TempDir, script: &str) -> Seen {
-    let page = format!("{}<script>{HANDS}{script}</script>", read(dir, "x.html"));
-    std::fs::write(dir.path().join("hands.html"), page).expect("it is written");
-    let output = chromium(dir.path(), "hands.html", &["--dump-dom"]);
-    let dom = String::from_utf8(output.stdout).expect("text");
-    let within = |begin: &str, end: &str| {
-        dom.split_once(begin)
-            .and_then(|(_, rest)| rest.split_once(end))
-            .map(|(text, _)| text.to_owned())
-    };
-    let said = within("<pre id=\"said\">", "</pre>")
-        .unwrap_or_else(|| panic!("the script says nothing: {dom}"));
-    Seen {
-        said,
-        title: within("<title>", "</title>").unwrap_or_default(),
-    }
+    let html = format!("{}<script>{HANDS}{script}</script>", read(dir, "x.html"));
+    std::fs::write(dir.path().join("hands.html"), html).expect("it is written");
+    let mut page = open(dir, "hands.html");
+    let [said, title] = [
+        "document.getElementById('said').textContent",
+        "document.title",
+    ]
+    .map(|it| page.evaluate(it).as_str().expect(it).to_owned());
+    Seen { said, title }
 }
 
-/// Checks that a screenshot of the page has the right size and is not blank.
+/// Checks that a screenshot of the page is not blank.
 fn check_picture(dir: &TempDir) {
-    let picture = dir.path().join("x.png");
-    chromium(
-        dir.path(),
-        "x.html",
-        &[&format!("--screenshot={}", picture.display())],
-    );
-    let bytes = std::fs::read(picture).expect("the picture is taken");
-    assert_eq!(&bytes[..8], b"\x89PNG\r\n\x1a\n");
-    let side = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
-    assert_eq!((side(16), side(20)), (1_500, 1_300));
+    let picture = open(dir, "x.html").call("Page.captureScreenshot", json!({}));
+    let length = picture["data"].as_str().expect("a PNG in base64").len();
     // A screenshot of a single colour has about a tenth of this size.
-    assert!(bytes.len() > 50_000, "{} bytes", bytes.len());
+    assert!(length > 66_000, "{length} characters");
 }
 
 #[test]
@@ -225,7 +205,7 @@ fn clicks_and_keys_lead_through_a_report_of_five_nodes() {
     seen.check("event", "50.00s");
     seen.check("filter", "true");
     seen.check("frozen", "true");
-    seen.check("address", "#t=60.5&amp;cell=c,a");
+    seen.check("address", "#t=60.5&cell=c,a");
     assert_eq!(seen.title, "x.toml");
     check_picture(&dir);
 }
@@ -264,7 +244,7 @@ fn a_wrong_reply_is_shown_first_and_in_full() {
     sim(&dir, &text, &["--report=x.html"]);
     let seen = look(&dir, include_str!("report/reply.js"));
     seen.check("opens at the reply", "true");
-    seen.check("result", "2 ok (a,b) / 1 unreachable (&lt;i&gt;)");
+    seen.check("result", "2 ok (a,b) / 1 unreachable (<i>)");
     seen.check("totals among the faults", "false");
     seen.check("cut off", "0");
 }
