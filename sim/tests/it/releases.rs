@@ -39,7 +39,10 @@ fn check_snapshots(folder: &str, scenarios: &str, flags: &[&str]) {
         .expect("sim runs");
     let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     // A busy machine also gets lines like `2 of 5 seeds` and `9 of 60 simulated seconds`.
-    let is_progress = |line: &str| line.starts_with(char::is_numeric) && line.contains(" of ");
+    let is_progress = |line: &str| {
+        line.starts_with(char::is_numeric)
+            && (line.contains(" seeds") || line.contains(" simulated seconds"))
+    };
     assert!(err.lines().all(is_progress), "{err}");
     let records = out.lines().map(|line| line.parse::<Value>().expect(line));
     let results = Vec::from_iter(records.filter(|it| it["kind"] == "result"));
