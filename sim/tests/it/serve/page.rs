@@ -267,8 +267,7 @@ fn labels_differ_and_a_narrow_window_does_not_scroll_sideways() {
         24,
         "{labels}"
     );
-    let window = json!({ "width": 640, "height": 800, "deviceScaleFactor": 1, "mobile": false });
-    page.call("Emulation.setDeviceMetricsOverride", window);
+    page.resize(640, 800);
     wait_until(|| page.evaluate("document.documentElement.scrollWidth") == 640);
 }
 
