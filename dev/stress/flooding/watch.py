@@ -5,6 +5,7 @@ import socket
 import time
 
 from flooding import wire
+from flooding.datagrams import STRANGER
 from villein import proc
 from villein.agent import GOSSIP_PORT
 from villein.msgpack import pack
@@ -144,9 +145,15 @@ class Watch:
                 "failures": self.failures(), "unanswered": self.unanswered, "counts": counts}
 
     def failures(self):
-        """Returns the reported failures. All are false, because no agent is stopped."""
+        """Returns the reported failures of the agents, none of which is stopped, and of the strangers that floods name.
+
+        Other members are left out. As in Serf, an ack in memberlist's encoding has no CRC, so a
+        flipped bit in its gossip can announce a member that does not exist, and that fails.
+        """
+        names = {agent.name for agent in self.cluster.agents}
         return [f"{agent.name}: {who}" for agent in self.cluster.agents
-                for who in re.findall(r"EventMemberFailed: (\S+)", agent.log())]
+                for who in re.findall(r"EventMemberFailed: (\S+)", agent.log())
+                if who in names or who.startswith(STRANGER.decode())]
 
     def problems(self, found, memory_max, ack_ms_max):
         """Yields the limits that were exceeded."""
