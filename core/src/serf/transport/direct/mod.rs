@@ -173,6 +173,16 @@ impl Direct {
             && self.events.bytes < limits::DIRECT_WAITING_BYTES_MAX
     }
 
+    /// Returns `true` if an event can be sent again. Without direct sends it goes to the gossip queue, which
+    /// may still hold its first copy, and must keep room for new events.
+    pub(in crate::serf) fn has_room_to_repeat(&self, ctx: &Ctx<'_>) -> bool {
+        if self.is_enabled {
+            self.has_room()
+        } else {
+            ctx.queues.events.len() < limits::EVENTS_QUEUED_MAX / 2
+        }
+    }
+
     /// Queues a user event for all members, and afterwards for gossip.
     pub(in crate::serf) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent, age: Age) {
         if !self.is_enabled {
