@@ -20,7 +20,8 @@ pub(super) enum Exemption {
     /// When dozens of members fail together, each survivor checks all of them within seconds, often through
     /// the same relay. These checks come on top of its direct pings over UDP, which are not dropped.
     MassFailure,
-    /// The test pings of `serf why` come on top of the checks of an unproven member that does not answer.
+    /// Further pings come on top of the checks of an unproven member that does not answer: the tests of
+    /// `serf why`, or one ping back for each of that member's own, if it can send but not receive.
     SilentTarget,
 }
 
@@ -68,7 +69,7 @@ const CAUSES: [(Exemption, &[&str]); 6] = [
     (Exemption::UnreachableAsker, BREAKS_LINKS),
     (Exemption::Timeout, BREAKS_LINKS),
     (Exemption::MassFailure, &["cut", "cut_one_way"]),
-    (Exemption::SilentTarget, &["why"]),
+    (Exemption::SilentTarget, &["why", "cut_one_way"]),
 ];
 
 /// Returns the expectation with these exemptions.
