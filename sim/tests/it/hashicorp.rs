@@ -72,7 +72,10 @@ fn slow_the_median_of_the_model_and_that_of_ten_real_runs_lie_within_each_others
     );
     let (mut table, mut outside) = (String::new(), Vec::new());
     for (file, rows) in real {
-        let scenario = [Scenario::load(&directory.join(&file)).expect("a scenario")];
+        // The real runs were read from logs, which show even the brief failures that coalescing hides.
+        let text = Scenario::read(&directory.join(&file)).expect("a file");
+        let settings = ["coalesce=false".to_owned()];
+        let scenario = [Scenario::parse_with(&file, &text, &settings).expect("a scenario")];
         let [trial] = &trials(&scenario, 0..SEEDS, 2, &AtomicBool::new(false), &|_| {})[..] else {
             panic!("one scenario has one result");
         };
