@@ -95,6 +95,8 @@ fn slow_the_first_verdict_comes_after_an_exponential_time() {
                 .map(|report| report.at.since(begun))
                 .min()
                 .expect("somebody notices");
+            // Until the victim is forgotten, it would count as a member in the next suspicion timeout.
+            world.run_for(45 * SECOND);
             world.set_meter(Meter::default());
             // H = N - 1, because members that failed earlier are no longer probed.
             let probers = f64::from(nodes - victim.0);
