@@ -147,13 +147,13 @@ class Watch:
     def failures(self):
         """Returns the reported failures of the agents, none of which is stopped, and of the strangers that floods name.
 
-        Other members are left out. As in Serf, an ack in memberlist's encoding has no CRC, so a
-        flipped bit in its gossip can announce a member that does not exist, and that fails.
+        Without encryption, other members are left out. As in Serf, an ack in memberlist's encoding
+        has no CRC, so a flipped bit in its gossip can announce a member that does not exist.
         """
         names = {agent.name for agent in self.cluster.agents}
         return [f"{agent.name}: {who}" for agent in self.cluster.agents
                 for who in re.findall(r"EventMemberFailed: (\S+)", agent.log())
-                if who in names or who.startswith(STRANGER.decode())]
+                if self.cluster.encrypted or who in names or who.startswith(STRANGER.decode())]
 
     def problems(self, found, memory_max, ack_ms_max):
         """Yields the limits that were exceeded."""
