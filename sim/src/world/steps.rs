@@ -351,6 +351,9 @@ impl World<'_> {
         let Some(process) = self.hosts[host].process_mut() else {
             return;
         };
+        if process.buffers.is_closed(activity) {
+            self.observer.on_unstall(self.schedule.now());
+        }
         let opened = process.buffers.open_gate(activity);
         // The host counts as steady only from the end of the fault.
         self.hosts.disturb(&[host], self.schedule.now());

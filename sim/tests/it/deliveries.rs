@@ -360,3 +360,44 @@ fn a_relayed_response_may_exceed_a_packet() {
     );
     assert_eq!(outcome.verdict, Verdict::AsExpected);
 }
+
+#[test]
+fn a_stall_excuses_no_event_that_is_sent_after_its_end() {
+    let text = r#"
+        [run]
+        until = "100s"
+        [cluster]
+        nodes = ["a", "b", "c"]
+        start = "joined"
+        config = { push_pull_interval = "0s" }
+        [[step]]
+        at = "5s"
+        event = { nodes = "a", name = "deploy", payload = "v1" }
+        [[step]]
+        at = "5s"
+        event = { nodes = "b", name = "other" }
+        [[step]]
+        at = "10s"
+        stall = { nodes = "b", activities = ["probe"] }
+        [[step]]
+        at = "10.01s"
+        unstall = "b"
+        [[step]]
+        at = "29.9s"
+        link = { from = ["a", "b"], to = ["c"], both = true, block = "udp", refuse = "100%" }
+        [[step]]
+        at = "30s"
+        event = { nodes = "a", name = "deploy", payload = "v2" }
+        [[step]]
+        at = "33s"
+        link = { block = "none" }
+        [[step]]
+        at = "40s"
+        unstall = "*"
+        [[expect]]
+        delivered = true
+    "#;
+    let failure = play(text).failure().map(|it| it.to_string());
+    let is_missed = |it: &String| it.contains("c missed the event deploy \"v2\"");
+    assert!(failure.as_ref().is_some_and(is_missed), "{failure:?}");
+}

@@ -163,7 +163,7 @@ impl Buffers {
         self.gates.iter().any(|gate| *gate != Gate::Open)
     }
 
-    fn is_closed(&self, activity: Activity) -> bool {
+    pub(crate) fn is_closed(&self, activity: Activity) -> bool {
         self.gates[activity.index()] != Gate::Open
     }
 

@@ -266,6 +266,11 @@ impl<'a> Observer<'a> {
         }
     }
 
+    /// Records that a stalled activity of a process goes on.
+    pub(crate) const fn on_unstall(&mut self, now: Time) {
+        self.deliveries.on_unstall(now);
+    }
+
     /// Begins the recording of a new node, if recordings are wanted.
     pub(crate) fn begin_recording(&mut self, world: WorldState<'_>, host: HostId) {
         let state = &world.hosts[host];
