@@ -199,8 +199,12 @@ fn a_second_interrupt_ends_a_long_seed_and_leaves_no_old_report() {
     let mut command = sim(&dir, "run long.toml --seeds 0..2 --jobs 2 --junit sim.xml");
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
     let pid = child.id().to_string();
-    // Besides the main thread, there is one for signals, and then those that run the seeds.
-    wait_until(|| fs::read_dir(format!("/proc/{pid}/task")).unwrap().count() > 2);
+    // A thread that has not begun its seed would obey the first interrupt. Only a seed takes this much CPU time.
+    let user_ticks = || {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+        stat.split(' ').nth(13).unwrap().parse::<u64>().unwrap()
+    };
+    wait_until(|| user_ticks() >= 20);
     let mut interrupt = Command::new("sh");
     interrupt.args(["-c", "kill -INT $0", &pid]);
     let has_ended = poll(
