@@ -1,8 +1,11 @@
 //! The program as somebody uses it who has an incident and no checkout.
 
 use std::process::Command;
+use std::sync::atomic::AtomicBool;
 
 use serde_json::Value;
+use villein_sim::scenario::Scenario;
+use villein_sim::search::trials::{self, trials};
 
 use super::{expects, joined, play_with, steps};
 
@@ -304,6 +307,17 @@ fn the_table_says_how_long_each_configuration_was_played() {
         "B  (by 4s) FAILED in 2 of 2",
     ];
     assert!(parts.iter().all(|part| table.contains(part)), "{table}");
+}
+
+#[test]
+fn the_table_of_an_interrupted_run_does_not_say_ok() {
+    let text = joined("a b", "5s", &expects(&["converged = true"]));
+    let scenario = [Scenario::parse("x.toml", &text).unwrap()];
+    let results = trials(&scenario, 0..3, 1, &AtomicBool::new(true), &|_| {});
+    assert_eq!(
+        trials::text(&results, &(0..3)).lines().last(),
+        Some("stopped   after 0 of 3 seeds, without a failure so far")
+    );
 }
 
 #[test]

@@ -75,7 +75,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     }
     for (label, trial) in labelled(trials) {
         lines.extend(
-            format!("{label}{}", verdict(trial))
+            format!("{label}{}", verdict(trial, seeds))
                 .lines()
                 .map(str::to_owned),
         );
@@ -132,8 +132,13 @@ fn expectation_lines(trials: &[Trial<'_>], index: usize) -> Vec<String> {
     lines
 }
 
-fn verdict(trial: &Trial<'_>) -> String {
+fn verdict(trial: &Trial<'_>, seeds: &Range<u64>) -> String {
+    let count = seeds.end - seeds.start;
     match seed_to_inspect(trial) {
+        None if trial.played < count => format!(
+            "stopped   after {} of {count} seeds, without a failure so far",
+            trial.played
+        ),
         None => format!(
             "ok        all {} seeds meet every expectation",
             trial.played
