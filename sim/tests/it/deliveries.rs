@@ -363,41 +363,23 @@ fn a_relayed_response_may_exceed_a_packet() {
 
 #[test]
 fn a_stall_excuses_no_event_that_is_sent_after_its_end() {
-    let text = r#"
-        [run]
-        until = "100s"
-        [cluster]
-        nodes = ["a", "b", "c"]
-        start = "joined"
-        config = { push_pull_interval = "0s" }
-        [[step]]
-        at = "5s"
-        event = { nodes = "a", name = "deploy", payload = "v1" }
-        [[step]]
-        at = "5s"
-        event = { nodes = "b", name = "other" }
-        [[step]]
-        at = "10s"
-        stall = { nodes = "b", activities = ["probe"] }
-        [[step]]
-        at = "10.01s"
-        unstall = "b"
-        [[step]]
-        at = "29.9s"
-        link = { from = ["a", "b"], to = ["c"], both = true, block = "udp", refuse = "100%" }
-        [[step]]
-        at = "30s"
-        event = { nodes = "a", name = "deploy", payload = "v2" }
-        [[step]]
-        at = "33s"
-        link = { block = "none" }
-        [[step]]
-        at = "40s"
-        unstall = "*"
-        [[expect]]
-        delivered = true
-    "#;
-    let failure = play(text).failure().map(|it| it.to_string());
+    let cluster = joined("a b c", "100s", "config = { push_pull_interval = '0s' }");
+    let deploy =
+        |payload| format!("event = {{ nodes = 'a', name = 'deploy', payload = '{payload}' }}");
+    let isolate_c =
+        "link = { from = ['a', 'b'], to = ['c'], both = true, block = 'udp', refuse = '100%' }";
+    let script = steps(&[
+        ("5s", &deploy("v1")),
+        ("5s", "event = { nodes = 'b', name = 'other' }"),
+        ("10s", "stall = { nodes = 'b', activities = ['probe'] }"),
+        ("10.01s", "unstall = 'b'"),
+        ("29.9s", isolate_c),
+        ("30s", &deploy("v2")),
+        ("33s", "link = { block = 'none' }"),
+        ("40s", "unstall = '*'"),
+    ]);
+    let outcome = play(&(cluster + &script + &expects(&[DELIVERED])));
+    let failure = outcome.failure().map(|it| it.to_string());
     let is_missed = |it: &String| it.contains("c missed the event deploy \"v2\"");
     assert!(failure.as_ref().is_some_and(is_missed), "{failure:?}");
 }
