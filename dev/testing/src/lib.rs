@@ -1,11 +1,12 @@
 //! Shared code of the tests of all packages: an RPC client, output and conditions to wait for,
-//! temporary files, random numbers, repetitions, hexadecimal text, and keys.
+//! processes, temporary files, random numbers, repetitions, hexadecimal text, and keys.
 
 mod client;
 mod files;
 mod hex;
 mod installed;
 mod msgpack;
+mod process;
 mod random;
 mod releases;
 mod slow_reader;
@@ -18,6 +19,7 @@ pub use files::{Folder, assert_generated_page};
 pub use hex::{try_unhex, unhex};
 pub use installed::{has_loopback_aliases, hashicorp_serf, hashicorp_serf_in, installed, skip};
 pub use msgpack::{Value, map, text};
+pub use process::{cpu_time, is_running};
 pub use random::Random;
 pub use releases::{changed_files, releases};
 pub use slow_reader::{SlowReader, stalled};

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use tempfile::TempDir;
-use villein_testing::{poll, repetitions, wait_until};
+use villein_testing::{cpu_time, poll, repetitions, wait_until};
 
 use super::{incident, joined, replay, write};
 
@@ -200,11 +201,7 @@ fn a_second_interrupt_ends_a_long_seed_and_leaves_no_old_report() {
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
     let pid = child.id().to_string();
     // A thread that has not begun its seed would obey the first interrupt. Only a seed takes this much CPU time.
-    let user_ticks = || {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-        stat.split(' ').nth(13).unwrap().parse::<u64>().unwrap()
-    };
-    wait_until(|| user_ticks() >= 20);
+    wait_until(|| cpu_time(child.id()) >= Duration::from_millis(200));
     let mut interrupt = Command::new("sh");
     interrupt.args(["-c", "kill -INT $0", &pid]);
     let has_ended = poll(

@@ -3,9 +3,9 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use villein_daemon::config::{Mark, Setting, Settings, Slot};
-use villein_testing::poll;
+use villein_testing::{is_running, poll};
 
-use crate::support::process::{Process, is_running};
+use crate::support::process::Process;
 use crate::support::serf::command;
 use crate::support::surroundings::Host;
 

@@ -5,9 +5,9 @@
 use std::fs;
 
 use rustix::process::Signal;
-use villein_testing::{Folder, side_by_side, wait_until};
+use villein_testing::{Folder, is_running, side_by_side, wait_until};
 
-use crate::support::process::{Agent, Net, is_running, wait_for_members};
+use crate::support::process::{Agent, Net, wait_for_members};
 use crate::support::runs::{blocked, deploy, report, run, spawn, unblock, wait_for_start};
 
 /// A host whose agent has a snapshot.

@@ -7,10 +7,10 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
-use villein_testing::{Folder, Value as Packed, map, side_by_side, text, wait_until};
+use villein_testing::{Folder, Value as Packed, is_running, map, side_by_side, text, wait_until};
 
 use crate::support::fake_agent::{Answer, FakeAgent, Step, header};
-use crate::support::process::{Agent, Process, is_running, three};
+use crate::support::process::{Agent, Process, three};
 use crate::support::runs::{blocked, deploy, json, report, run, spawn, unblock, wait_for_start};
 use crate::support::serf::{command, command_of};
 

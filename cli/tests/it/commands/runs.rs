@@ -5,9 +5,9 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use villein_testing::{Folder, wait_until};
+use villein_testing::{Folder, is_running, wait_until};
 
-use crate::support::process::{Agent, Process, is_running, original, three, three_with};
+use crate::support::process::{Agent, Process, original, three, three_with};
 use crate::support::runs::{deploy, json, report, run, spawn, unblock, wait_for_start};
 use crate::support::serf::{command, serf};
 

@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use rustix::process::Signal;
-use villein_testing::{Folder, Value, map, poll, text, wait_until};
+use villein_testing::{Folder, Value, is_running, map, poll, text, wait_until};
 
 use crate::support::fake_agent::{FakeAgent, Step};
 use crate::support::namespaces::{Namespace, not_permitted};
-use crate::support::process::{Agent, Net, Process, is_running};
+use crate::support::process::{Agent, Net, Process};
 use crate::support::serf::{Finished, command, command_of};
 
 const NAMES: &str = "{% for m in members %}{{ m.name }} {% endfor %}";

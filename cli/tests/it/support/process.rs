@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
-use villein_testing::{Client, Output, PATIENCE, hashicorp_serf, poll, poll_progress, untimed};
+use villein_testing::{
+    Client, Output, PATIENCE, cpu_time, hashicorp_serf, is_running, poll, poll_progress, untimed,
+};
 
 use crate::support::serf::{Finished, command_of};
 
@@ -124,7 +126,8 @@ impl Process {
     /// Waits until `is_done`, for as long as the process keeps computing. A busy machine stretches its
     /// work, so the limit is [`PATIENCE`] of CPU time. The caller checks the result.
     pub(crate) fn let_work(&self, is_done: impl FnMut() -> bool) {
-        let cpu_seconds = |_: &bool| cpu_seconds(self.id()).min(PATIENCE.as_secs() as usize);
+        let cpu_seconds =
+            |_: &bool| cpu_time(self.id()).min(PATIENCE).as_secs_f64().ceil() as usize;
         _ = poll_progress(is_done, |&is_done| is_done, cpu_seconds);
     }
 
@@ -159,21 +162,6 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Returns `true` if the process with this pid, as a script prints it, has not exited.
-pub(crate) fn is_running(pid: &str) -> bool {
-    fs::read_to_string(format!("/proc/{}/stat", pid.trim())).is_ok_and(|it| !it.contains(") Z"))
-}
-
-/// Returns the CPU time of a process, rounded up, or 0 if the system does not tell.
-fn cpu_seconds(pid: u32) -> usize {
-    const TICKS_PER_SECOND: usize = 100;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let (_, fields) = stat.rsplit_once(") ").unwrap_or_default();
-    let user_and_system = fields.split(' ').skip(11).take(2);
-    let ticks: usize = user_and_system.flat_map(str::parse::<usize>).sum();
-    ticks.div_ceil(TICKS_PER_SECOND)
 }
 
 /// The last line of an agent's output before its log.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use villein_daemon::CheckedSettings;
 use villein_daemon::sys::Signal;
-use villein_testing::{Client, Folder, PATIENCE, Value, map, text, wait_until};
+use villein_testing::{Client, Folder, PATIENCE, Value, is_running, map, text, wait_until};
 
 use crate::support::{Running, handlers, reloaded, with_handlers};
 
@@ -430,24 +430,6 @@ fn pid_in(file: &str) -> String {
     let read = || std::fs::read_to_string(file).unwrap_or_default();
     wait_until(|| read().ends_with('\n'));
     read().trim().to_owned()
-}
-
-/// Returns `true` if the process runs. One that was killed may stay as a zombie if nobody waits for
-/// it.
-fn is_running(pid: &str) -> bool {
-    // A minimal Linux has no `ps`.
-    if cfg!(target_os = "linux") {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
-        return stat.is_ok_and(|stat| !stat.contains(") Z "));
-    }
-    let ps = std::process::Command::new("ps")
-        .args(["-o", "stat=", "-p", pid])
-        .output();
-    let state = ps.expect("ps starts").stdout;
-    state
-        .trim_ascii()
-        .first()
-        .is_some_and(|&state| state != b'Z')
 }
 
 /// Perl can change its process group, which no shell can without a terminal.
