@@ -36,7 +36,7 @@ enum Which {
 ///
 /// Each run adds a line to --out. An interrupted measurement continues with the same command, because
 /// runs in that file are not repeated. Exit codes: 0 all results are in the expected range; 1 a
-/// result is not; 2 wrong usage, or nothing was measured.
+/// result is not, or Ctrl-C has cut it short; 2 wrong usage, or nothing was measured.
 #[derive(clap::Args)]
 struct Lifeguard {
     /// Range of repetitions, excluding its end. The paper has ten, each with 432 interval runs
@@ -162,7 +162,7 @@ impl Recovery {
 /// Measure how often `serf why` names the cause and the host of random faults.
 ///
 /// Exit codes: 0 at least 95 % of the answers are right, at most 1 % are wrong, and each kind with
-/// 100 incidents has 90 % right ones; 1 otherwise.
+/// 100 incidents has 90 % right ones; 1 otherwise, or if Ctrl-C has cut it short.
 #[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  sim experiment why --seeds 0..950\n  sim experiment why --show 17 >incident.toml"
@@ -203,7 +203,7 @@ impl Why {
         }
         let seeds = self.seeds.start.into()..self.seeds.end.into();
         let mut is_met = false;
-        print_tables(self.seeds.len() as u64, "incidents", |stop, each| {
+        let is_complete = print_tables(self.seeds.len() as u64, "incidents", |stop, each| {
             let table;
             let threads = super::threads(self.jobs);
             (table, is_met) = if self.combined {
@@ -213,24 +213,27 @@ impl Why {
             };
             table
         });
-        super::exit_code(is_met)
+        super::exit_code(is_complete && is_met)
     }
 }
 
-/// Prints the tables of a measurement that shows its progress and that Ctrl-C can end early.
+/// Prints the tables of a measurement that shows its progress and that Ctrl-C can end early. Returns
+/// `false` after Ctrl-C.
 fn print_tables(
     runs: u64,
     what: &'static str,
     measure: impl FnOnce(&AtomicBool, &(dyn Fn(u64) + Sync)) -> String,
-) {
+) -> bool {
     let stop = super::interrupted();
     let progress = Progress::new(runs, what);
     let tables = measure(&stop, &|done| progress.reach(done));
     progress.finish();
     console::print(&tables);
-    if stop.load(Ordering::Relaxed) {
+    let is_interrupted = stop.load(Ordering::Relaxed);
+    if is_interrupted {
         console::complain_line(format!("interrupted: the tables contain the {what} so far"));
     }
+    !is_interrupted
 }
 
 impl Lifeguard {
@@ -256,9 +259,7 @@ impl Lifeguard {
             Some(path) => ResultStore::open(path).map_err(failed)?,
             None => ResultStore::in_memory(),
         };
-        if !self.tables {
-            self.play(&plan, &mut store).map_err(failed)?;
-        }
+        let is_complete = self.tables || self.play(&plan, &mut store).map_err(failed)?;
         let gather = |&row| Figures::gather(&store, &plan, row);
         let rows: Vec<Figures> = plan.rows.iter().map(gather).collect();
         let model = self.model.name();
@@ -279,7 +280,9 @@ impl Lifeguard {
                 "no results were checked: the reference has no range for these runs",
             );
         }
-        Ok(super::exit_code(bands.iter().all(Band::is_met)))
+        Ok(super::exit_code(
+            is_complete && bands.iter().all(Band::is_met),
+        ))
     }
 
     fn rows(&self) -> Result<Vec<Row>, String> {
@@ -300,7 +303,8 @@ impl Lifeguard {
         Ok(ROWS.into_iter().filter(wanted).collect())
     }
 
-    fn play(&self, plan: &Plan, store: &mut ResultStore) -> std::io::Result<()> {
+    /// Adds the missing runs to `store`. Returns `false` after Ctrl-C.
+    fn play(&self, plan: &Plan, store: &mut ResultStore) -> std::io::Result<bool> {
         let stop = super::interrupted();
         let jobs = plan.jobs();
         let progress = Progress::new(jobs.len() as u64, "runs");
@@ -308,9 +312,10 @@ impl Lifeguard {
             progress.reach(done as u64)
         })?;
         progress.finish();
-        if stop.load(Ordering::Relaxed) {
+        let is_interrupted = stop.load(Ordering::Relaxed);
+        if is_interrupted {
             console::complain_line("interrupted; the same command continues");
         }
-        Ok(())
+        Ok(!is_interrupted)
     }
 }

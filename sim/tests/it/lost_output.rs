@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -192,6 +192,18 @@ fn a_report_to_standard_output_is_written_in_place() {
     assert_eq!(read(&dir, "out").matches("<testsuites>").count(), 1);
 }
 
+/// Waits until `sim` has used more CPU time than its start takes.
+fn wait_for_a_seed(child: &Child) {
+    wait_until(|| cpu_time(child.id()) >= Duration::from_millis(200));
+}
+
+/// Sends SIGINT, and returns whether that has worked.
+fn interrupt(child: &Child) -> bool {
+    let mut kill = Command::new("sh");
+    kill.args(["-c", "kill -INT $0", &child.id().to_string()]);
+    kill.status().unwrap().success()
+}
+
 #[test]
 fn a_second_interrupt_ends_a_long_seed_and_leaves_no_old_report() {
     let dir = scenarios();
@@ -199,13 +211,10 @@ fn a_second_interrupt_ends_a_long_seed_and_leaves_no_old_report() {
     write(&dir, "long.toml", long);
     let mut command = sim(&dir, "run long.toml --seeds 0..2 --jobs 2 --junit sim.xml");
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-    let pid = child.id().to_string();
-    // A thread that has not begun its seed would obey the first interrupt. Only a seed takes this much CPU time.
-    wait_until(|| cpu_time(child.id()) >= Duration::from_millis(200));
-    let mut interrupt = Command::new("sh");
-    interrupt.args(["-c", "kill -INT $0", &pid]);
+    // A thread that has not begun its seed would obey the first interrupt.
+    wait_for_a_seed(&child);
     let has_ended = poll(
-        || interrupt.status().is_ok() && child.try_wait().unwrap().is_some(),
+        || interrupt(&child) && child.try_wait().unwrap().is_some(),
         |&has_ended| has_ended,
     );
     child.kill().unwrap();
@@ -213,4 +222,26 @@ fn a_second_interrupt_ends_a_long_seed_and_leaves_no_old_report() {
     assert_eq!((has_ended, output.status.code()), (Ok(true), Some(130)));
     assert!(String::from_utf8_lossy(&output.stderr).contains("press Ctrl-C again"));
     assert!(read(&dir, "sim.xml").contains("sim has ended before"));
+}
+
+#[test]
+fn an_interrupted_check_does_not_pass() {
+    let dir = scenarios();
+    let checks = [
+        ("experiment why --combined --jobs 1", "interrupted"),
+        (
+            "run ok.toml --seeds 0..1000000 --jobs 1 --format json",
+            "were not run",
+        ),
+    ];
+    for (line, wanted) in checks {
+        let log = File::create(dir.path().join("log")).unwrap();
+        let mut command = sim(&dir, line);
+        command.stdout(log.try_clone().unwrap()).stderr(log);
+        let mut child = command.spawn().unwrap();
+        wait_for_a_seed(&child);
+        assert!(interrupt(&child));
+        assert_eq!(child.wait().unwrap().code(), Some(1), "{line}");
+        assert!(read(&dir, "log").contains(wanted), "{line}");
+    }
 }

@@ -15,9 +15,10 @@ use crate::commands::{self, previous, snapshot, suite};
 /// and when each expectation fails. `sim help scenario` describes the format. A NAME.snap beside a
 /// NAME.toml is checked too, unless an option changes the scenario or its seed.
 ///
-/// Exit codes: 0 all expectations are met; 1 an expectation, an invariant or a snapshot check failed, or a step never acted; 2
-/// wrong usage or scenario, or a failed write; 3 the two runs differ; 101 the core panicked; 130 a second Ctrl-C has ended
-/// a run with --seeds. With several scenarios, the highest code is returned. Failures under --against do not count.
+/// Exit codes: 0 all expectations are met; 1 an expectation, an invariant or a snapshot check failed, a step never acted, or
+/// Ctrl-C has cut --seeds short; 2 wrong usage or scenario, or a failed write; 3 the two runs differ; 101 the core panicked;
+/// 130 a second Ctrl-C has ended a run with --seeds. With several scenarios, the highest code is returned. Failures under
+/// --against do not count.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   sim run --example > incident.toml

@@ -226,6 +226,7 @@ impl RunArgs {
             )
         };
         if played < count {
+            result.message += &format!(", and {} were not run", count - played);
             result.errors =
                 format!("interrupted: these are the results of {played} of {count} seeds\n");
         }

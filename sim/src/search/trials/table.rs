@@ -37,7 +37,8 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
         lines.extend(expectation_lines(trials, index));
     }
     lines.push(String::new());
-    if matches!(trials, [one, other] if one.digests == other.digests && one.played > 0) {
+    let is_complete = trials[0].played == seeds.end - seeds.start;
+    if is_complete && matches!(trials, [one, other] if one.digests == other.digests) {
         lines.push(
             "warning: B behaved exactly like A in every seed, so its settings have no effect"
                 .to_owned(),
