@@ -383,3 +383,12 @@ fn a_stall_excuses_no_event_that_is_sent_after_its_end() {
     let is_missed = |it: &String| it.contains("c missed the event deploy \"v2\"");
     assert!(failure.as_ref().is_some_and(is_missed), "{failure:?}");
 }
+
+#[test]
+fn a_stall_excuses_the_newest_event_if_another_looks_newer() {
+    let outcome = play(include_str!(
+        "../seeds/a-stall-makes-the-newest-event-look-older.toml"
+    ));
+    met(&outcome);
+    assert!(outcome.owed.excused.contains_key("looked_older"));
+}
