@@ -107,7 +107,8 @@ def scenario_text(link: Link, like: str, size: int, direct_send: bool) -> str:
 
     events = "".join(
         f'[[step]]\nat = "{EVENTS_AT * 1000 + number * 200}ms"\n'
-        f'event = {{ nodes = "n1", name = "reading", payload = "{noise(400)}" }}\n\n'
+        'event = { nodes = "n1", name = "reading", coalesce = false, '
+        f'payload = "{noise(400)}" }}\n\n'
         for number in range(EVENTS)
     )
     sender = "" if direct_send else '[[node]]\nname = "n1"\ndirect_send = false\n'
