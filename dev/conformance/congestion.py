@@ -10,8 +10,9 @@ has Villein's figure, then Serf's, and for bytes the simulator's prediction for 
 The traffic on a congested link depends on which packets are dropped, so links with a rate are run
 several times. Bytes and suspicions are medians, and the other figures are the worst.
 
-Exits with 1 if Villein delivers less than Serf, reports more failures, or receives more than
-1.3 times its bytes for the queries, or if a prediction is off by more than a factor of 1.5.
+Exits with 1 if Villein loses an event, delivers fewer responses than Serf, reports more failures,
+or receives more than 1.3 times its bytes for the queries, or if a prediction is off by more than a
+factor of 1.5.
 """
 
 import argparse
@@ -231,9 +232,10 @@ def losses(ours: list[Result], theirs: list[Result]) -> Iterator[str]:
         our, their = (sorted(getattr(it, figure) for it in runs) for runs in (ours, theirs))
         return zip(our, their, strict=True)
 
-    for figure in ("responses", "events"):
-        if any(our < their for our, their in ranked(figure)):
-            yield f"fewer {figure} than Serf"
+    if any(it.events < EVENTS for it in ours):
+        yield "a lost event"
+    if any(our < their or our == 0 for our, their in ranked("responses")):
+        yield "no responses, or fewer than Serf"
     if any(our > their for our, their in ranked("failures")):
         yield "more failure reports than Serf"
 
