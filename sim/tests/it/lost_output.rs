@@ -230,6 +230,10 @@ fn an_interrupted_check_does_not_pass() {
     let checks = [
         ("experiment why --combined --jobs 1", "interrupted"),
         (
+            "experiment lifeguard --quick --rows SWIM --repetitions 0..1000 --jobs 1",
+            "interrupted",
+        ),
+        (
             "run ok.toml --seeds 0..1000000 --jobs 1 --format json",
             "were not run",
         ),
