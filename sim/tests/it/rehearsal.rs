@@ -315,7 +315,7 @@ fn the_table_of_an_interrupted_run_does_not_say_ok() {
     let scenario = [Scenario::parse("x.toml", &text).unwrap()];
     let results = trials(&scenario, 0..3, 1, &AtomicBool::new(true), &|_| {});
     assert_eq!(
-        trials::text(&results, &(0..3)).lines().last(),
+        trials::text(&results).lines().last(),
         Some("stopped   after 0 of 3 seeds, without a failure so far")
     );
 }

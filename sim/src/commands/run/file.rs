@@ -205,12 +205,12 @@ impl RunArgs {
         let count = seeds.end - seeds.start;
         let progress = Progress::new(count, "seeds");
         let threads = commands::threads(self.jobs);
-        let results = trials(scenarios, seeds.clone(), threads, stop, &|done| {
+        let results = trials(scenarios, seeds, threads, stop, &|done| {
             progress.reach(done)
         });
         progress.finish();
         let (played, failed) = (results[0].played, results[0].failed.len());
-        let code = u8::from(failed > 0 || played < count);
+        let code = u8::from(failed > 0 || !results[0].is_complete());
         let seed = trials::seed_to_inspect(&results[0]);
         let mut scored = scenarios[0].expects.iter().zip(&results[0].scores);
         let unmet = scored.find(|(_, score)| !score.failed.is_empty());
@@ -218,20 +218,20 @@ impl RunArgs {
             line: unmet
                 .map(|(expect, _)| expect.line)
                 .or_else(|| results[0].idle_steps.keys().next().copied()),
-            report: trials::text(&results, &seeds),
+            report: trials::text(&results),
             repeat: seed.map(|seed| report::repeat(&scenarios[0], seed)),
             ..FileResult::new(
                 code,
                 format!("{}: {failed} of {played} seeds failed", scenarios[0].file),
             )
         };
-        if played < count {
+        if !results[0].is_complete() {
             result.message += &format!(", and {} were not run", count - played);
             result.errors =
                 format!("interrupted: these are the results of {played} of {count} seeds\n");
         }
         if self.format == Format::Json {
-            let mut records = trials::json(&results, &seeds);
+            let mut records = trials::json(&results);
             result.last_record = records.pop();
             console::print(&String::from_iter(records.iter().map(json_line)));
         }

@@ -60,6 +60,8 @@ pub const NEVER: Time = Time::MAX;
 pub struct Trial<'a> {
     /// The scenario with the settings of this configuration.
     pub scenario: &'a Scenario,
+    /// The seeds that were to be played.
+    pub seeds: Range<u64>,
     /// Number of seeds that were played.
     pub played: u64,
     /// The seeds that failed in any way, sorted.
@@ -87,7 +89,7 @@ pub fn trials<'a>(
     stop: &AtomicBool,
     each: &(dyn Fn(u64) + Sync),
 ) -> Vec<Trial<'a>> {
-    let mut trials = Vec::from_iter(scenarios.iter().map(Trial::new));
+    let mut trials = Vec::from_iter(scenarios.iter().map(|it| Trial::new(it, seeds.clone())));
     let play = |seed| {
         let outcomes = scenarios.iter().map(|scenario| play_timed(scenario, seed));
         (seed, Vec::from_iter(outcomes))
@@ -102,9 +104,10 @@ pub fn trials<'a>(
 }
 
 impl<'a> Trial<'a> {
-    fn new(scenario: &'a Scenario) -> Self {
+    fn new(scenario: &'a Scenario, seeds: Range<u64>) -> Self {
         Self {
             scenario,
+            seeds,
             played: 0,
             failed: Vec::new(),
             digests: 0,
@@ -114,6 +117,16 @@ impl<'a> Trial<'a> {
             owed: Owed::default(),
             warnings: BTreeMap::new(),
         }
+    }
+
+    /// Returns the number of seeds that were to be played.
+    pub fn planned(&self) -> u64 {
+        self.seeds.end - self.seeds.start
+    }
+
+    /// Returns `false` if the run was stopped before every seed was played.
+    pub fn is_complete(&self) -> bool {
+        self.played == self.planned()
     }
 
     /// Adds a run. It has no outcome if the core panicked. The order of the runs does not matter.

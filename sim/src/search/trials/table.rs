@@ -4,8 +4,6 @@
 //! there are two, A and B. Some expectations wait for something to come true. The text shows those
 //! times relative to an *anchor*, the step that presumably started the wait, such as a `heal`.
 
-use std::ops::Range;
-
 use serde_json::{Value, json as object};
 use villein_core::{Command, Time};
 
@@ -17,11 +15,11 @@ use crate::scenario::{Counted, Expectation, KeyOperation, Step, Verb};
 use crate::units::{Span, join};
 
 /// Formats the results as text. The configurations are called A and B if there are two.
-pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
+pub fn text(trials: &[Trial<'_>]) -> String {
     let scenario = trials[0].scenario;
     let mut lines = vec![
         format!("scenario  {}", scenario.heading()),
-        format!("seeds     {seeds:?}"),
+        format!("seeds     {:?}", trials[0].seeds),
     ];
     for (label, trial) in labelled(trials) {
         let name = if label.is_empty() { "options" } else { label };
@@ -37,8 +35,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
         lines.extend(expectation_lines(trials, index));
     }
     lines.push(String::new());
-    let is_complete = trials[0].played == seeds.end - seeds.start;
-    if is_complete && matches!(trials, [one, other] if one.digests == other.digests) {
+    if matches!(trials, [one, other] if one.is_complete() && one.digests == other.digests) {
         lines.push(
             "warning: B behaved exactly like A in every seed, so its settings have no effect"
                 .to_owned(),
@@ -76,7 +73,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     }
     for (label, trial) in labelled(trials) {
         lines.extend(
-            format!("{label}{}", verdict(trial, seeds))
+            format!("{label}{}", verdict(trial))
                 .lines()
                 .map(str::to_owned),
         );
@@ -133,12 +130,12 @@ fn expectation_lines(trials: &[Trial<'_>], index: usize) -> Vec<String> {
     lines
 }
 
-fn verdict(trial: &Trial<'_>, seeds: &Range<u64>) -> String {
-    let count = seeds.end - seeds.start;
+fn verdict(trial: &Trial<'_>) -> String {
     match seed_to_inspect(trial) {
-        None if trial.played < count => format!(
-            "stopped   after {} of {count} seeds, without a failure so far",
-            trial.played
+        None if !trial.is_complete() => format!(
+            "stopped   after {} of {} seeds, without a failure so far",
+            trial.played,
+            trial.planned()
         ),
         None => format!(
             "ok        all {} seeds meet every expectation",
@@ -288,7 +285,7 @@ pub fn seed_to_inspect(trial: &Trial<'_>) -> Option<u64> {
 
 /// Formats the results as JSON: an object for each expectation of a configuration, and one for its
 /// verdict. Times count from the start of the scenario.
-pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
+pub fn json(trials: &[Trial<'_>]) -> Vec<Value> {
     let mut lines = Vec::new();
     for (label, trial) in ["A", "B"].into_iter().zip(trials) {
         let scenario = trial.scenario;
@@ -314,7 +311,7 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
         lines.push(object!({
             "kind": "seeds", "configuration": label, "scenario": scenario.file, "options": options(scenario),
             "settings": Value::from_iter(trial.scenario.settings()),
-            "range": [seeds.start, seeds.end], "played": trial.played, "failed": trial.failed,
+            "range": [trial.seeds.start, trial.seeds.end], "played": trial.played, "failed": trial.failed,
             "idle_steps": Value::from_iter(trial.idle_steps.keys().copied()), "deliveries": trial.owed.json(),
             "broken": trial.broken, "warnings": Value::from_iter(warnings),
             "repeat": seed_to_inspect(trial).map(|seed| repeat(scenario, seed)),
